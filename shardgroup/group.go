@@ -28,6 +28,8 @@ type Topology interface {
 	Map() *slotmap.Map
 	Changed() <-chan struct{}
 	Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error)
+	// ReachableWitness returns another node for the witness of g that this one reaches, or "".
+	ReachableWitness(ctx context.Context, m *slotmap.Map, g *slotmap.Group) slotmap.NodeID
 }
 
 // Deps is what a Group is made of.

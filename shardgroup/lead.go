@@ -137,6 +137,7 @@ type leaderTerm struct {
 	wanted   wanted       // the membership that a map asks for
 	wantedBy *slotmap.Map // that map; nil: none yet
 	learners learners
+	silence  witnessSilence
 
 	tickedBytes int64 // that the keys took when ticks had last kept up: see proposeExtraTicks
 

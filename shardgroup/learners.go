@@ -26,8 +26,7 @@ import (
 //
 //  1. This leader sends it a snapshot.
 //  2. It is the witness, and the map is about to name another: soon if its node has failed, later
-//     if only this leader does not reach it (node/cut_links.go). That is not begun while a former
-//     witness votes in its place, so the time counts anew when that one is forgotten.
+//     if only this leader does not reach it (silent_witness.go).
 //  3. The map knows of no fault of its node, and its last sign of life is recent. It may be new and
 //     far away, or have just been started, or the link to it may be cut for a moment.
 //  4. The map knows of no fault of its node, and it says that it gets ready, or is being asked.
@@ -36,9 +35,6 @@ import (
 const (
 	// askAgain is how long a learner's answer counts.
 	askAgain = 2 * time.Second
-	// witnessTimeouts is how many node time-outs case 2 lasts. The metadata group may have to elect
-	// a leader before it replaces the witness.
-	witnessTimeouts = slotmap.LastingSilence + 5
 	// patientTimeouts is how many node time-outs case 3 lasts. A first answer on a new connection
 	// takes five round trips or more, and the first attempt may fail.
 	patientTimeouts = 5
@@ -49,8 +45,6 @@ type learners struct {
 	applying  sync.Map             // the time.Time at which waitsForApplying last held
 	lived     map[string]time.Time // when it last was not dead, was sent a snapshot, or got ready
 	inquiries map[string]*inquiry  // of the silent ones only
-
-	witnessLeaves bool // at the last look a voting witness was being forgotten
 }
 
 // markUnfit notes which learners may not vote yet. The steps for other servers go first then.
@@ -78,12 +72,11 @@ func (r *leaderTerm) waitsForApplying(ctx context.Context, s step) bool {
 func (r *leaderTerm) markExpected(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
 ) {
-	w, l := r.want(m), &r.learners
+	w, l, timeout := r.want(m), &r.learners, r.g.opt.NodeTimeout
 	if c.Voters() == len(c.Servers) {
 		l.lived, l.inquiries = nil, nil // an idle group makes no maps
 		return
 	}
-	countAnew := l.witnessBeginsToLeave(c, w)
 	silentWithoutFault := slices.DeleteFunc(w.servers(), func(id string) bool {
 		s, _ := c.Find(id)
 		return s.Voter || !peers[id].dead || peers[id].copying || m.Node(nodeOf(id)).HasFault()
@@ -94,26 +87,17 @@ func (r *leaderTerm) markExpected(
 	for id, p := range peers {
 		answer, noFault := answers[id]
 		l.lived[id] = before[id]
-		if !p.dead || p.copying || answer == getsReady || countAnew && id == w.witness {
+		if !p.dead || p.copying || answer == getsReady {
 			l.lived[id] = time.Now()
 		}
 		silence := time.Since(l.lived[id])
+		mayMove := silence < witnessTimeouts*timeout || r.silence.moveIsDue(timeout)
 		p.expected = p.copying ||
-			id == w.witness && w.otherHost && silence < witnessTimeouts*r.g.opt.NodeTimeout ||
-			noFault && silence < patientTimeouts*r.g.opt.NodeTimeout ||
+			id == w.witness && w.otherHost && mayMove ||
+			noFault && silence < patientTimeouts*timeout ||
 			noFault && answer != idle
 		peers[id] = p
 	}
-}
-
-// witnessBeginsToLeave reports whether a voting witness is being forgotten, and none was at the
-// last call.
-func (l *learners) witnessBeginsToLeave(c replica.Configuration, w wanted) bool {
-	before := l.witnessLeaves
-	l.witnessLeaves = slices.ContainsFunc(c.VoterIDs(), func(id string) bool {
-		return slotmap.IsWitnessID(id) && slices.Contains(w.leaving, id)
-	})
-	return l.witnessLeaves && !before
 }
 
 // activity is what a silent learner was last found to do.

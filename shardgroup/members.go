@@ -23,7 +23,7 @@ import (
 //  5. A leader that is not wanted itself hands over first.
 //
 // Step 4 may wait for the votes of steps 2 and 3. learners.go tells when a learner may vote, and
-// how long a silent one is waited for.
+// how long a silent one is waited for; silent_witness.go, when another witness is asked for.
 //
 // A new leader's map may be stale. So it adds, promotes and removes no server until it has a map
 // from after its election (upToDate).
@@ -69,6 +69,7 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	r.reportRemoved(ctx, m, w)
 	c := g.replica.Configuration()
 	peers := g.peerStates(r.firstSeen(c, g.replica.LastIndex()))
+	r.replaceSilentWitness(ctx, m, peers)
 	r.markUnfit(peers)
 	r.markExpected(ctx, m, c, peers)
 	if r.askWitness(ctx, m, c, peers) && w.witness == "" && w.otherHost {
@@ -339,6 +340,9 @@ type peerState struct {
 	unfit            bool // if it is a learner, it is too slow, or has to store or apply more first
 	expected         bool // if it is a dead learner, it is worth waiting for all the same
 }
+
+// heard reports whether the server answers, or takes a snapshot.
+func (p peerState) heard() bool { return p.alive || p.copying }
 
 // givenUp reports whether a learner is not waited for any more.
 func (p peerState) givenUp() bool { return p.dead && !p.expected }

@@ -138,6 +138,10 @@ func (g *trio) Map() *slotmap.Map {
 
 func (g *trio) Changed() <-chan struct{} { return nil }
 
+func (g *trio) ReachableWitness(context.Context, *slotmap.Map, *slotmap.Group) slotmap.NodeID {
+	return ""
+}
+
 func (g *trio) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
 	if kind := g.hangs.Load(); kind != nil && c.Kind == *kind {
 		<-ctx.Done()

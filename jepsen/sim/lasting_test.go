@@ -68,7 +68,7 @@ func (f lastingFault) play(t *testing.T, c *Cluster, dead int) {
 }
 
 // votingWitness returns the host of the witness that votes. The map may have moved the role back
-// behind the cut, to spread the witnesses; the former one then keeps its vote (node/cut_links.go).
+// behind the cut, to spread the witnesses; the former one then keeps its vote (silent_witness.go).
 func (c *Cluster) votingWitness(g *slotmap.Group) int {
 	master, listed := c.hostOf(g.Leader), c.hostOf(g.Witness)
 	for _, h := range append([]int{listed}, c.allBut(listed)...) {

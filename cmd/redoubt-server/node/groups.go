@@ -154,7 +154,6 @@ func (gs *groups) reconcileLoop() {
 	timer := time.NewTimer(unsettledInterval)
 	defer timer.Stop()
 	var space spaceHistory
-	var silence witnessSilence
 	for {
 		changed := gs.topology.Changed()
 		if gs.reconcile() {
@@ -163,7 +162,6 @@ func (gs *groups) reconcileLoop() {
 			timer.Reset(unsettledInterval)
 		}
 		gs.reportDiskFull(&space)
-		gs.replaceSilentWitness(&silence)
 		gs.checkLinks()
 		select {
 		case <-gs.ctx.Done():

@@ -188,6 +188,17 @@ func (t *topology) currentMap(ctx context.Context) (*slotmap.Map, error) {
 	return t.Change(ctx, slotmap.NoChange())
 }
 
+// ReachableWitness asks the metadata member, whose pings also find a disk that hangs.
+func (t *topology) ReachableWitness(
+	ctx context.Context, m *slotmap.Map, g *slotmap.Group,
+) slotmap.NodeID {
+	member := t.metaMember()
+	if member == nil {
+		return ""
+	}
+	return member.ReachableWitness(ctx, m, g, t.Self())
+}
+
 // Change commits a change in the metadata group and returns when Map shows it.
 func (t *topology) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
 	if err := t.beforeChange(ctx, c); err != nil {

@@ -6,78 +6,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Cut links within a data group, which the metadata leader does not see.
-//
-// The metadata leader replaces a witness whose node has failed. But a witness may be silent towards
-// its master alone: the link between the two is cut, or its disk hangs while the metadata group has
-// nothing to write. The group would not survive another failure, so the master has it replaced.
-//
-// Once the new witness votes (shardgroup.formerMember), the metadata leader may move the role back,
-// to a safer zone or to spread the witnesses. There it stays a learner for as long as it is silent,
-// and the former witness keeps its vote. The master leaves it at that, so the role does not move
-// back and forth. That ends when the former witness's node is forgotten, or its disk is full.
+// Cut links between followers, which neither their master nor the metadata leader sees.
 //
 // The followers of a group, such as a replica and its witness, send each other nothing until the
 // master dies. Then they need each other's votes. So each calls the others now and then, and tells
 // the operator whom it does not reach (checkLinks). Nothing is moved for that.
-
-// witnessSilence is since when the witness of the group that this node leads has been silent.
-type witnessSilence struct {
-	node  slotmap.NodeID // the map's witness
-	since time.Time      // zero: no witness is silent
-}
-
-// replaceSilentWitness moves the witness of this node's group if it has been silent for long.
-func (gs *groups) replaceSilentWitness(silence *witnessSilence) {
-	m := gs.topology.Map()
-	g := m.GroupOf(gs.topology.Self())
-	if g == nil || g.Witness == "" || !gs.needsOtherWitness(m, g) {
-		*silence = witnessSilence{}
-		return
-	}
-	if silence.since.IsZero() || silence.node != g.Witness {
-		*silence = witnessSilence{g.Witness, time.Now()}
-	}
-	if time.Since(silence.since) < slotmap.LastingSilence*gs.nodeTimeout() {
-		return
-	}
-	*silence = witnessSilence{} // if this attempt fails, the next one follows after as long again
-	meta := gs.topology.metaMember()
-	if meta == nil {
-		return
-	}
-	gs.background(func() {
-		to := meta.ReachableWitness(gs.ctx, m, g, gs.topology.Self())
-		if now := gs.topology.Map().Group(g.ID); to == "" || now == nil || now.Witness != g.Witness {
-			return
-		}
-		gs.log.Warn("the witness does not answer: moving it", "from", g.Witness, "to", to)
-		ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
-		defer cancel()
-		_, _ = gs.topology.Change(ctx, slotmap.SetWitness(g.ID, to).MadeBy(g.ID, g.Generation))
-	})
-}
-
-// needsOtherWitness reports whether this node leads the group g, and no witness that can keep a
-// vote answers or is sent a snapshot.
-func (gs *groups) needsOtherWitness(m *slotmap.Map, g *slotmap.Group) bool {
-	own := gs.shard.group.Load()
-	return own != nil && own.Leading() &&
-		!slices.ContainsFunc(own.Replica().Progress(), func(p replica.Peer) bool {
-			return slotmap.IsWitnessID(p.ID) && keepsWitnessVote(m.ByServerID(p.ID), g) &&
-				min(time.Since(p.LastContact), time.Since(p.Delivery)) < gs.nodeTimeout()
-		})
-}
-
-// keepsWitnessVote reports whether n is the witness of g, or can vote in its place for good. n may
-// be nil.
-func keepsWitnessVote(n *slotmap.Node, g *slotmap.Group) bool {
-	return n != nil && (n.ID == g.Witness || n.MayWitness(g.ID) && !n.DiskFull)
-}
 
 const (
 	// linkCheckInterval is how often a follower calls the other followers of its groups.
