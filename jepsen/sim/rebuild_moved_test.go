@@ -570,3 +570,31 @@ func loseSuccessor(t *testing.T, c *Cluster, successor, master int) {
 	replaceMaster(t, c, successor, master)
 	c.Kill(successor)
 }
+
+// A node has the rebuilt map, but its disk is slow, so it is still a member of the old metadata
+// group. That one has its majority and commits a change, which the node must not acknowledge.
+func TestChangeThatOnlyTheOldMetadataGroupCommits(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		masterAndSpares(t, c)
+		followers := c.allBut(0, metaLeader(c))
+		slow, stale := followers[0], followers[1]
+		c.Isolate(stale)
+		c.rebuildMeta(t, stale)
+		c.hosts[slow].disk.SetFault(func(what, _ string) error {
+			if what == "config" {
+				time.Sleep(3 * time.Second)
+			}
+			return nil
+		})
+		c.Net.HealBoth(c.Name(stale), c.Name(slow))
+		await(t, "the rebuilt map", func() bool { return c.Node(slow).Map().MetaGroup() != 0 })
+		r := c.Call(slow, "FUNCTION", "LOAD",
+			"#!lua name=l\nredis.register_function('one', function() return 1 end)")
+		c.hosts[slow].disk.SetFault(nil)
+		c.Net.HealAll()
+		settled(t, c)
+		if call := c.Call(0, "FCALL", "one", "0"); r.Err == nil && call.Err != nil {
+			t.Errorf("the library was loaded, but: %v", call.Err)
+		}
+	})
+}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,11 @@ import (
 
 // errChanging is returned while the node is on its way from one cluster to another.
 var errChanging = replyError("ERR this node is joining or leaving a cluster, try again")
+
+// errRebuiltMeanwhile is returned for a change that the old metadata group has committed, when the
+// node has the map of a rebuilt one. That may have missed the change, and never hear of it.
+var errRebuiltMeanwhile = fmt.Errorf("%w: the metadata group has just been rebuilt, try again",
+	metaraft.ErrUnknownOutcome)
 
 // topology is the cluster as this node knows it. It outlives the metadata group's
 // member, which is another one after the node has joined or left a cluster.
@@ -246,6 +252,9 @@ func (t *topology) commit(
 		return nil, err
 	}
 	t.show(m)
+	if now := t.Map(); now.ClusterID == m.ClusterID && now.MetaGroup() != m.MetaGroup() {
+		return nil, errRebuiltMeanwhile
+	}
 	return m, nil
 }
 
