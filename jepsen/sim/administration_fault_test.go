@@ -297,16 +297,10 @@ func (g *changingGroup) isSafe() bool {
 // survives reports whether the hosts that are well keep a majority, and a voter with the keys,
 // without this one.
 func (g *changingGroup) survives(lost int) bool {
-	all, left, keys := 0, 0, false
-	for _, m := range g.status.Members {
-		if h := slices.Index(g.nodes, m.Node); m.Voter {
-			all++
-			if h != lost && g.isWell(h) {
-				left, keys = left+1, keys || !m.Witness
-			}
-		}
-	}
-	return 2*left > all && keys
+	return canServeWith(g.status, func(n slotmap.NodeID) bool {
+		h := slices.Index(g.nodes, n)
+		return h != lost && g.isWell(h)
+	})
 }
 
 func (g *changingGroup) voters() []int   { return g.servers(true) }

@@ -140,15 +140,24 @@ func (s slowCopies) keptTwoMembers(m *slotmap.Map, id slotmap.GroupID) bool {
 // canLoseAnyNode reports whether a group keeps a majority and a voter with its keys, whichever node
 // is lost.
 func canLoseAnyNode(g cluster.GroupStatus) bool {
-	votes, all, most, withKeys := make(map[slotmap.NodeID]int), 0, 0, 0
+	for _, lost := range g.Members {
+		if !canServeWith(g, func(n slotmap.NodeID) bool { return n != lost.Node }) {
+			return false
+		}
+	}
+	return len(g.Members) > 0
+}
+
+// canServeWith reports whether the nodes that are left have a majority of a group, and its keys.
+func canServeWith(g cluster.GroupStatus, isLeft func(slotmap.NodeID) bool) bool {
+	all, left, keys := 0, 0, false
 	for _, m := range g.Members {
 		if m.Voter {
-			votes[m.Node]++
-			all, most = all+1, max(most, votes[m.Node])
-			if !m.Witness {
-				withKeys++
+			all++
+			if isLeft(m.Node) {
+				left, keys = left+1, keys || !m.Witness
 			}
 		}
 	}
-	return 2*(all-most) > all && withKeys > 1
+	return 2*left > all && keys
 }
