@@ -61,8 +61,8 @@ import (
 // Or it may have missed that a node votes in a group, as a former member or a witness. FORGET and
 // RESET would then delete a copy that counts. So the leader has that node listed (claimVoter).
 //
-// Or that the group has skipped an entry (hold.go). A witness may still have that entry, and give
-// it to a node that knows only the map. So the leader has it listed (claimSkipped).
+// Or it may have missed that the group has skipped an entry (hold.go). A witness may still have the
+// entry, and give it to a node that joins later. So the leader has it listed (claimSkipped).
 
 // A leader leaves other groups claimTimeouts node time-outs plus claimTime to claim a slot. A node
 // that has lost the metadata leader waits several node time-outs before it asks other nodes.

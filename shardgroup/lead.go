@@ -19,9 +19,9 @@ import (
 // entry of its own term, and serves no client before that is applied. Then it does its duties
 // in turn, until its term ends: it advances the group's time (tick), ends the waits of lost clients
 // (waits.go), makes the gates follow the map (gates.go), moves slots (migrate.go), evicts keys
-// (evict.go), changes the members (members.go), reports itself to the metadata group, looks at the
-// disks (space.go) and compares states (compare.go). A witness that is elected hands over instead
-// (successor.go).
+// (evict.go), corrects a rebuilt map (claims.go), changes the members (members.go), reports itself
+// to the metadata group, looks at the disks (space.go) and compares states (compare.go). A witness
+// that is elected hands over instead (successor.go).
 
 const (
 	// dutyInterval is about how often a leader does its duties if no event wakes it.
@@ -137,7 +137,8 @@ type leaderTerm struct {
 	wanted   wanted       // the membership that a map asks for
 	wantedBy *slotmap.Map // that map; nil: none yet
 	learners learners
-	silence  witnessSilence
+
+	witnessSilence witnessSilence
 
 	tickedBytes int64 // that the keys took when ticks had last kept up: see proposeExtraTicks
 

@@ -26,7 +26,8 @@ import (
 //
 //  1. This leader sends it a snapshot.
 //  2. It is the witness, and the map is about to name another: soon if its node has failed, later
-//     if only this leader does not reach it (silent_witness.go).
+//     if only this leader does not reach it (silent_witness.go). That lasts witnessTimeouts from
+//     its last sign of life, or from when a former witness stopped voting in its place.
 //  3. The map knows of no fault of its node, and its last sign of life is recent. It may be new and
 //     far away, or have just been started, or the link to it may be cut for a moment.
 //  4. The map knows of no fault of its node, and it says that it gets ready, or is being asked.
@@ -91,7 +92,7 @@ func (r *leaderTerm) markExpected(
 			l.lived[id] = time.Now()
 		}
 		silence := time.Since(l.lived[id])
-		mayMove := silence < witnessTimeouts*timeout || r.silence.moveIsDue(timeout)
+		mayMove := silence < witnessTimeouts*timeout || r.witnessSilence.awaitsMove(timeout)
 		p.expected = p.copying ||
 			id == w.witness && w.otherHost && mayMove ||
 			noFault && silence < patientTimeouts*timeout ||

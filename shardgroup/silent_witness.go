@@ -12,20 +12,24 @@ import (
 // The metadata leader replaces a witness whose node has failed. But a witness may be silent towards
 // its master alone: the link between the two is cut, or its disk hangs while the metadata group has
 // nothing to write. The group would not survive another failure, so after slotmap.LastingSilence
-// the master moves the role to a node that it reaches. While that move is due, no vote is given up
-// for want of a witness (learners.go).
+// the master moves the role to a node that it reaches. Until that move has had its time, no vote is
+// given up for want of a witness (learners.go). Each leader counts anew, also one that is held.
 //
 // Once the new witness votes (formerMember), the metadata leader may move the role back, to a safer
 // zone or to spread the witnesses. There it stays a learner for as long as it is silent, and the
-// former witness stands in for it with its vote. The master leaves it at that, so the role does not
-// move back and forth. That ends when the former witness is silent too, or its node is forgotten,
-// becomes a member of the group, or has a full disk.
+// former witness keeps its vote. The master leaves it at that, so the role does not move back and
+// forth. That ends when the former witness is silent too, or its node is forgotten, becomes a
+// member of the group, or has a full disk.
 
-// witnessTimeouts is within how many node time-outs a silent witness is moved, if it can be. The
-// metadata group may have to elect a leader first.
-const witnessTimeouts = slotmap.LastingSilence + 5
+const (
+	// moveTimeouts is how many node time-outs a move may take. The metadata group may have to elect
+	// a leader first.
+	moveTimeouts = 5
+	// witnessTimeouts is within how many a silent witness is moved, if it can be.
+	witnessTimeouts = slotmap.LastingSilence + moveTimeouts
+)
 
-// witnessSilence is the time in which a leader hears neither the witness nor a stand-in. The zero
+// witnessSilence is the time in which a leader hears neither the witness nor a former one. The zero
 // value says that it hears one, or that the group has no witness.
 type witnessSilence struct {
 	witness string    // the server that the map names
@@ -33,8 +37,8 @@ type witnessSilence struct {
 	tried   time.Time // when the move was last tried; at first the same as since
 }
 
-// moveIsDue reports whether the witness is silent, and the first move has not failed yet.
-func (s witnessSilence) moveIsDue(nodeTimeout time.Duration) bool {
+// awaitsMove reports whether the witness is silent, and the time for the first move is not over.
+func (s witnessSilence) awaitsMove(nodeTimeout time.Duration) bool {
 	return s.witness != "" && time.Since(s.since) < witnessTimeouts*nodeTimeout
 }
 
@@ -42,9 +46,9 @@ func (s witnessSilence) moveIsDue(nodeTimeout time.Duration) bool {
 func (r *leaderTerm) replaceSilentWitness(
 	ctx context.Context, m *slotmap.Map, peers map[string]peerState,
 ) {
-	witness, s := r.want(m).witness, &r.silence
+	witness, s := r.want(m).witness, &r.witnessSilence
 	switch {
-	case witness == "" || peers[witness].heard() || hearsStandIn(m, r.g.opt.ID, peers):
+	case witness == "" || peers[witness].heard() || hearsFormerWitness(m, r.g.opt.ID, peers):
 		*s = witnessSilence{}
 	case s.witness != witness:
 		*s = witnessSilence{witness: witness, since: time.Now(), tried: time.Now()}
@@ -54,8 +58,8 @@ func (r *leaderTerm) replaceSilentWitness(
 	}
 }
 
-// hearsStandIn reports whether a witness is heard whose node can keep that role for good.
-func hearsStandIn(m *slotmap.Map, group slotmap.GroupID, peers map[string]peerState) bool {
+// hearsFormerWitness reports whether a witness is heard whose node can keep that role for good.
+func hearsFormerWitness(m *slotmap.Map, group slotmap.GroupID, peers map[string]peerState) bool {
 	for id, p := range peers {
 		n := m.ByServerID(id)
 		if slotmap.IsWitnessID(id) && p.heard() && n != nil && n.MayWitness(group) && !n.DiskFull {
@@ -67,6 +71,8 @@ func hearsStandIn(m *slotmap.Map, group slotmap.GroupID, peers map[string]peerSt
 
 // moveWitness gives the role of m's witness to another node, unless it has moved meanwhile.
 func (g *Group) moveWitness(ctx context.Context, m *slotmap.Map) {
+	ctx, cancel := context.WithTimeout(ctx, moveTimeouts*g.opt.NodeTimeout)
+	defer cancel()
 	group := m.Group(g.opt.ID)
 	to := g.dep.Topology.ReachableWitness(ctx, m, group)
 	now := g.dep.Topology.Map().Group(group.ID)
@@ -74,8 +80,8 @@ func (g *Group) moveWitness(ctx context.Context, m *slotmap.Map) {
 		return
 	}
 	g.log.Warn("the witness does not answer: moving it", "from", group.Witness, "to", to)
-	ctx, cancel := context.WithTimeout(ctx, slotmap.LastingSilence*g.opt.NodeTimeout)
-	defer cancel()
 	change := slotmap.SetWitness(group.ID, to).MadeBy(group.ID, g.opt.Generation)
-	_, _ = g.dep.Topology.Change(ctx, change) // tried again if the silence lasts
+	if _, err := g.dep.Topology.Change(ctx, change); err != nil {
+		g.log.Warn("the metadata group did not take a change", "change", change.Kind, "error", err)
+	}
 }

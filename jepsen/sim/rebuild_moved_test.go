@@ -588,13 +588,8 @@ func TestChangeThatOnlyTheOldMetadataGroupCommits(t *testing.T) {
 		})
 		c.Net.HealBoth(c.Name(stale), c.Name(slow))
 		await(t, "the rebuilt map", func() bool { return c.Node(slow).Map().MetaGroup() != 0 })
-		r := c.Call(slow, "FUNCTION", "LOAD",
+		refused(t, c, slow, "has just been rebuilt", "FUNCTION", "LOAD",
 			"#!lua name=l\nredis.register_function('one', function() return 1 end)")
 		c.hosts[slow].disk.SetFault(nil)
-		c.Net.HealAll()
-		settled(t, c)
-		if call := c.Call(0, "FCALL", "one", "0"); r.Err == nil && call.Err != nil {
-			t.Errorf("the library was loaded, but: %v", call.Err)
-		}
 	})
 }

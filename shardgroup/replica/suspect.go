@@ -52,8 +52,9 @@ import (
 //     others cannot wait until it has the entry: the group may have no majority to add it.
 //   - A node that becomes a member later knows what is skipped from the map that made it one, and
 //     notes it (markSkipped) before it applies anything: after a restart its map may be older for a
-//     while. A rebuilt map may have missed the skip, though. So a leader sends a no-op in place of
+//     while. A rebuilt map may have missed the skip, though. So a member sends a no-op in place of
 //     an entry that it has skipped (hideSkipped), and has the map corrected (shardgroup/claims.go).
+//     A witness sends the entry itself: docs/testing.md tells what that leaves open.
 
 // ErrHeld is what an entry is answered with that a member does not apply.
 var ErrHeld = errors.New("the state machine is held before an entry at which the process has died")
@@ -386,8 +387,8 @@ func (r *Replica) EverApplied() uint64 {
 	return r.machine.suspects.marks.Load(markApplied)
 }
 
-// Skipped returns the entries that this member skips: Options.Skipped of this and earlier starts.
-// The caller must not change them.
+// Skipped returns the entries that this member skips: Options.Skipped of this and earlier starts,
+// and any that Recover has given up in this store. The caller must not change them.
 func (r *Replica) Skipped() []Entry {
 	if r.machine.suspects == nil {
 		return nil

@@ -24,7 +24,7 @@ import (
 //     recorded: leases rest on that (lease.go).
 //   - A peer without a vote does not get a better log than the voters have (delayEntries).
 //   - A removed peer gets no entries from after its removal (cutAtRemoval).
-//   - An entry that the group has skipped is sent as a no-op (suspect.go).
+//   - An entry that this member has skipped is sent as a no-op (suspect.go).
 //   - A member does not ask for votes while its own voting is suspended (filter.go).
 //   - TimeoutNow carries the term whose lease the leader gave up for it (transfer.go).
 //

@@ -194,7 +194,7 @@ func (t *topology) currentMap(ctx context.Context) (*slotmap.Map, error) {
 	return t.Change(ctx, slotmap.NoChange())
 }
 
-// ReachableWitness asks the metadata member, whose pings also find a disk that hangs.
+// ReachableWitness implements shardgroup.Topology.
 func (t *topology) ReachableWitness(
 	ctx context.Context, m *slotmap.Map, g *slotmap.Group,
 ) slotmap.NodeID {
