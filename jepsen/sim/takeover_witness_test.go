@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -572,6 +573,63 @@ func loseMasterAndNextOrigin(t *testing.T, c *Cluster, master int, between func(
 	beginTakeover(t, c, origin)
 	killUntilFailed(t, c, origin)
 	c.hosts[witness].disk.SetFault(nil)
+}
+
+// Origins are lost while they wait for the witness. The old master takes the group over, so that
+// the witness deletes its log, and is lost again. The last origin then starts with the map in which
+// it is the origin. It must not begin its generation, which would count for more than the replica's
+// keys. The first origin has recorded the witness, and gets the new map while it asks that one for
+// entries. The second one has no reason to wait.
+func TestLostOriginReturnsAfterTheNextTakeover(t *testing.T) {
+	for name, origins := range map[string]int{"the first origin": 1, "the second origin": 2} {
+		t.Run(name, func(t *testing.T) {
+			bare(t, 8, func(t *testing.T, c *Cluster) {
+				const master, replica = 0, 1
+				masterAndSpares(t, c)
+				replicateSoon(t, c, replica, master)
+				settled(t, c)
+				do(t, c, master, "SET", "a", "1")
+				do(t, c, master, "WAIT", "1", "5000")
+				await(t, "a witness with the write", func() bool { return c.witnessHasAll(master) })
+				witness := c.witnessOf(master, groupOf(c, master))
+				lose := func(host int) {
+					c.Kill(host)
+					c.rebuildMetaIfLost(t, witness)
+				}
+				group, spares := groupOf(c, master), c.allBut(master, replica, witness)
+				lose(replica)
+				lose(master)
+				c.fill(witness, "witness-", "open")
+				for _, origin := range spares[:origins] {
+					await(t, "REPLICATE", func() bool {
+						g := c.Node(origin).Map().Group(group)
+						to := cmp.Or(g.Leader, g.Members[0])
+						return c.Call(origin, "CLUSTER", "REPLICATE", string(to)).Err == nil
+					})
+					beginTakeover(t, c, origin)
+					lose(origin)
+				}
+				c.hosts[witness].disk.SetFault(nil)
+				back(t, c, master)
+				takeOver(t, c, master)
+				await(t, "the end of the witness's store", func() bool {
+					names, _ := c.hosts[witness].disk.GroupNames()
+					return !slices.Contains(names, "witness-"+string(group))
+				})
+				c.Kill(witness) // so that it forgets where its log ended
+				back(t, c, witness)
+				lose(master)
+				origin := spares[origins-1]
+				back(t, c, replica, origin)
+				await(t, "a master", func() bool {
+					c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER")
+					c.Call(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+					return c.Master(0) >= 0
+				})
+				awaitValue(t, c, c.Master(0), "a", "1")
+			})
+		})
+	}
 }
 
 // hasStore reports whether a host has a data member's store whose name has this ending.

@@ -593,6 +593,11 @@ func (gs *groups) fillNewGeneration(
 	if err != nil {
 		return err
 	}
+	if unfinished {
+		if superseded, err := gs.isSuperseded(m.Group(s.group)); superseded || err != nil {
+			return errors.Join(err, old.Close())
+		}
+	}
 	err = shardgroup.Recover(old, fresh, gs.serverID(s), s.group, m, gs.table, gs.log)
 	if err := errors.Join(err, old.Close()); err != nil {
 		return err

@@ -40,6 +40,11 @@ import (
 //  5. If a witness that is listed, is recorded or has the longest log answers that it is not closed
 //     yet, or that its disk is full, the origin waits without a limit. It does not for a node that
 //     only has such a store: that may be left over from long ago.
+//  6. The origin may have been down, and have a stale map. A witness that has nothing may then have
+//     deleted its store, since a later generation has had a leader. A generation that began without
+//     those writes would count for more than the older stores that have them. So in the end the
+//     origin asks the listed nodes for their maps, and does not begin if one has a later
+//     generation.
 //
 // An origin whose newest store is empty may follow another origin, which was lost before it had its
 // copy. It asks the listed nodes for the generations of their witnesses. If one is later than all
@@ -268,6 +273,30 @@ func (gs *groups) askWhoStores(
 		}
 	}
 	return have, silent
+}
+
+// isSuperseded reports whether this node, or one of g's OlderWitnesses, knows of a later generation
+// than g's. It fails if one has to be waited for. The caller holds mu.
+func (gs *groups) isSuperseded(g *slotmap.Group) (bool, error) {
+	hasLater := func(m *slotmap.Map) bool { return m != nil && generationOf(m, g.ID) > g.Generation }
+	own, member := gs.topology.Map(), gs.topology.metaMember()
+	if hasLater(own) {
+		return true, nil
+	}
+	for _, id := range g.OlderWitnesses {
+		n := own.Node(id)
+		if n == nil || !gs.isAwaited(n) || member == nil {
+			continue
+		}
+		theirs, err := member.FetchMap(gs.ctx, n.ServerID(), own.Version, lostNodeTimeout)
+		if err != nil && !errors.Is(err, bus.ErrNoMethod) {
+			return false, fmt.Errorf("%w: %s: %w", errWaitsForNode, id, err)
+		}
+		if hasLater(theirs) {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 // warnOfWait logs why the origin waits, once in waitWarningInterval. The caller holds mu.
