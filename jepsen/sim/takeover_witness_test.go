@@ -26,6 +26,17 @@ func (c *Cluster) witnessHasAll(master int) bool {
 	})
 }
 
+// writeInTwoGenerations has the master old set a key to 1, and kills it. Its replica second takes
+// the group over, and sets laterKey to 2.
+func writeInTwoGenerations(t *testing.T, c *Cluster, old, second int, key, laterKey string) {
+	t.Helper()
+	do(t, c, old, "SET", key, "1")
+	do(t, c, old, "WAIT", "1", "5000")
+	_, firstWitness := loseMajority(t, c, second)
+	back(t, c, firstWitness)
+	do(t, c, second, "SET", laterKey, "2")
+}
+
 // secondMasterIsLost rebuilds a group, and loses its new master before the old one has copied its
 // data. takeover then has the old master, origin, take the group over, which must keep the writes
 // of both masters. Its first store of the third generation is named next.
@@ -34,12 +45,8 @@ func secondMasterIsLost(
 ) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		const old, second = 2, 5
-		do(t, c, old, "SET", "{a}first", "1")
-		do(t, c, old, "WAIT", "1", "5000")
-		_, firstWitness := loseMajority(t, c, second)
-		back(t, c, firstWitness)
+		writeInTwoGenerations(t, c, old, second, "{a}first", "{a}second")
 		group := groupOf(c, second)
-		do(t, c, second, "SET", "{a}second", "2")
 		await(t, "a witness with the write", func() bool { return c.witnessHasAll(second) })
 		witness := c.witnessOf(second, group)
 		do(t, c, witness, "CLUSTER", "SAVECONFIG")
@@ -521,11 +528,7 @@ func TestNextOriginHasOlderKeysThanTheWitness(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 				const old, second = 2, 5
-				do(t, c, old, "SET", "a", "1")
-				do(t, c, old, "WAIT", "1", "5000")
-				_, firstWitness := loseMajority(t, c, second)
-				back(t, c, firstWitness)
-				do(t, c, second, "SET", "a", "2")
+				writeInTwoGenerations(t, c, old, second, "a", "a")
 				loseMasterAndNextOrigin(t, c, second, func() {
 					if seen {
 						back(t, c, old)

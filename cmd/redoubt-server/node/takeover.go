@@ -588,7 +588,8 @@ func (gs *groups) fillNewGeneration(
 		if !unfinished {
 			return nil
 		}
-		return gs.copyFromWitness(m, o, store, older, false)
+		const replacesKeys = false // the command has checked that (Group.AskCanCopy)
+		return gs.copyFromWitness(m, o, store, older, replacesKeys)
 	})
 	if err != nil {
 		return err
@@ -616,7 +617,7 @@ func (gs *groups) fillNewGeneration(
 func (gs *groups) latestStore(
 	older []memberKey, extend func(memberKey, *persistence.GroupStore) error,
 ) (*persistence.GroupStore, uint64, error) {
-	slices.SortFunc(older, func(a, b memberKey) int { return cmp.Compare(b.generation, a.generation) })
+	sortNewestFirst(older)
 	for i, s := range older {
 		store, err := gs.openStore(s)
 		if err != nil {
@@ -636,6 +637,10 @@ func (gs *groups) latestStore(
 		}
 	}
 	return nil, 0, errNoData
+}
+
+func sortNewestFirst(s []memberKey) {
+	slices.SortFunc(s, func(a, b memberKey) int { return cmp.Compare(b.generation, a.generation) })
 }
 
 // olderPosition returns the end of the log in this node's newest store of an older generation of

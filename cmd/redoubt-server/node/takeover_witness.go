@@ -119,7 +119,8 @@ func (gs *groups) addWitnessedStore(m *slotmap.Map, older []memberKey) ([]member
 		if !slices.Contains(older, s) {
 			older, gs.older[s] = append(older, s), true
 		}
-		return gs.copyFromWitness(m, s, store, []memberKey{s}, lacked > 0)
+		replacesKeys := lacked > 0
+		return gs.copyFromWitness(m, s, store, []memberKey{s}, replacesKeys)
 	}
 	store, _, err := gs.latestStore(witnessed, fill)
 	if err != nil {
@@ -129,19 +130,19 @@ func (gs *groups) addWitnessedStore(m *slotmap.Map, older []memberKey) ([]member
 }
 
 // firstLackedGeneration returns the generation after that of the latest store that has anything, 0
-// if all are blank. The caller holds mu.
+// if all are blank. It sorts stores, the newest first. The caller holds mu.
 func (gs *groups) firstLackedGeneration(stores []memberKey) (uint64, error) {
-	var lacked uint64
+	sortNewestFirst(stores)
 	for _, s := range stores {
 		blank, err := gs.isBlank(s)
 		if err != nil {
 			return 0, err
 		}
 		if !blank {
-			lacked = max(lacked, s.generation+1)
+			return s.generation + 1, nil
 		}
 	}
-	return lacked, nil
+	return 0, nil
 }
 
 // isBlank reports whether the store of a closed member has nothing. The caller holds mu.
