@@ -30,7 +30,8 @@ func Recover(
 	var failure error
 	fail := func(err error) { failure = err }
 	left := &lastMember{newMember(0, &inflight{}, fsm.Options{Table: t}, fail), id, m}
-	err := replica.Recover(old, fresh, serverID, m.Group(id).Term, skippedEntries(m, id), left, log)
+	g := m.Group(id)
+	err := replica.Recover(old, fresh, serverID, g.Term, skippedEntries(g, g.Generation), left, log)
 	if err != nil {
 		return err
 	}

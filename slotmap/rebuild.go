@@ -417,7 +417,8 @@ func applyClaimGeneration(d *draft, c Change) error {
 	}
 	g = d.editGroup(c.Group)
 	g.Generation, g.Origin, g.OlderWitnesses = c.Generation, "", nil
-	g.Leader, g.Term = "", c.Term // the older generation may have gone on to a higher term
+	// The older generation may have gone on, to a higher term and with entries that this one lacks.
+	g.Leader, g.Term, g.Skipped = "", c.Term, nil
 	if slices.Contains(g.Members, c.ID) {
 		g.Leader = c.ID
 		d.editNode(c.ID).Leaving = false

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"strconv"
 	"testing"
 	"time"
 )
@@ -189,6 +190,44 @@ func TestSkippedEntryThatARebuiltMapHasMissed(t *testing.T) {
 		awaitValue(t, c, replica, "a", "12")
 		await(t, "the map lists the entry", func() bool { return skipped() == 1 })
 	})
+}
+
+// A rebuilt map has missed a TAKEOVER, and the old master skips an entry. The new generation has
+// another entry with the same index and term, which it goes on applying.
+func TestEntrySkippedBesideAMissedGeneration(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		const master, successor, stale, writes = 0, 1, 4, 100
+		masterAndSpares(t, c)
+		id := c.Node(master).Self()
+		c.Kill(master, stale)
+		await(t, "REPLICATE", func() bool {
+			return c.Call(successor, "CLUSTER", "REPLICATE", string(id)).Err == nil
+		})
+		takeOver(t, c, successor)
+		await(t, "a master", func() bool { return c.Master(0) == successor })
+		for range writes {
+			do(t, c, successor, "INCR", "a")
+		}
+		c.KillAll()
+		back(t, c, master, stale)
+		c.rebuildMeta(t, stale)
+		await(t, "the old master", func() bool { return c.Node(master).MetaLeader() != "" })
+		c.Plant("deadly", master)
+		c.Call(master, "SET", "a", "deadly")
+		supervised(t, c, "the entry is skipped", func() bool {
+			return c.Call(master, "GET", "a").Err == nil
+		})
+		// The new generation is opened by the rebuilt map: before its claim, and after it.
+		c.fill(successor, "group-", "open")
+		back(t, c, successor)
+		await(t, "the rebuilt map", func() bool { return c.Node(successor).Map().MetaGroup() != 0 })
+		c.hosts[successor].disk.SetFault(nil)
+		awaitValue(t, c, successor, "a", strconv.Itoa(writes))
+		await(t, "the claim", func() bool { return c.Call(master, "GET", "a").Err != nil })
+		c.Kill(successor)
+		back(t, c, successor)
+		awaitOnAnyHost(t, c, "a", strconv.Itoa(writes))
+	}, "--cluster-require-full-coverage", "no")
 }
 
 // TestDeadlyEntryAndNewcomer: a node becomes a member by the map while the leader is held, and so
