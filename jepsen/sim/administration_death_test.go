@@ -12,6 +12,7 @@ import (
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -35,14 +36,14 @@ func TestAdministrationAndADeath(t *testing.T) {
 				do(t, c, master, "SET", key, "1")
 				do(t, c, master, "WAIT", "1", "100")
 			}
-			victim, cut := n.administrateAroundADeath(rng)
+			victim, cut, onlyCopy := n.administrateAroundADeath(rng)
 			if err := c.addSpares(1); err != nil {
 				t.Fatal(err)
 			}
 			if cut {
 				c.Isolate(victim) // from the spare node, too
 			}
-			o := operator{n: n, home: home, spare: hosts, lost: victim}
+			o := operator{n: n, home: home, spare: hosts, lost: victim, lostData: onlyCopy}
 			if !Until(3*time.Minute, o.repaired) {
 				t.Errorf("seed %d: %s\n%s", seed, o.why, n.Diary())
 				return
@@ -77,12 +78,15 @@ func TestAdministrationAndADeath(t *testing.T) {
 }
 
 // administrateAroundADeath sends a few commands. Before one of them, or behind the last, a host
-// dies or is cut off.
-func (n *Nemesis) administrateAroundADeath(rng *rand.Rand) (victim int, cut bool) {
+// dies or is cut off. onlyCopy is its hasOnlyCopy at that moment.
+func (n *Nemesis) administrateAroundADeath(rng *rand.Rand) (victim int, cut, onlyCopy bool) {
 	hosts := len(n.c.hosts)
 	victim, count := rng.IntN(hosts), 1+rng.IntN(6)
 	death, cut, pause := rng.IntN(count+1), rng.IntN(3) == 0, []int{50, 500, 1500}[rng.IntN(3)]
 	for i := range count + 1 {
+		if i == death {
+			onlyCopy = n.c.hasOnlyCopy(victim)
+		}
 		switch {
 		case i == death && cut:
 			n.note("host %d is cut off", victim)
@@ -96,7 +100,18 @@ func (n *Nemesis) administrateAroundADeath(rng *rand.Rand) (victim int, cut bool
 		time.Sleep(time.Duration(rng.IntN(pause)) * time.Millisecond)
 	}
 	n.commands.Wait()
-	return victim, cut
+	return victim, cut, onlyCopy
+}
+
+// hasOnlyCopy reports whether a host is the only voter of a group with slots. A replica that the
+// group gets at about the time of its death may then take over without the keys.
+func (c *Cluster) hasOnlyCopy(host int) bool {
+	n := c.Node(host)
+	otherVoter := func(m cluster.MemberStatus) bool { return m.Voter && m.Node != n.Self() }
+	return slices.ContainsFunc(n.Groups(), func(g cluster.GroupStatus) bool {
+		return n.Map().Count(g.ID) > 0 && len(g.Members) > 0 &&
+			!slices.ContainsFunc(g.Members, otherVoter)
+	})
 }
 
 // anyAtHome makes up a command for the cluster.
@@ -149,7 +164,7 @@ type operator struct {
 	why   string // it is not right yet
 
 	before   string // why it was not right before
-	lostData bool   // a group had to be made anew
+	lostData bool   // a group has lost its only copy
 }
 
 // repaired takes one step. It reports whether there was nothing to do.
