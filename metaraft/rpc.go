@@ -79,8 +79,9 @@ func (m *Member) serveChange(ctx context.Context, _ bus.Identity, body []byte) (
 }
 
 // serveMap hands out this node's map if it is newer than the asker's. Older builds name no version.
+// The node acts on that map even if this member's log is behind it.
 func (m *Member) serveMap(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
-	now := m.Map()
+	now := m.deps.NodeMap()
 	if now == nil {
 		return nil, withCode(ErrNoMap)
 	}

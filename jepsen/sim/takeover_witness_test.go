@@ -587,52 +587,107 @@ func TestLostOriginReturnsAfterTheNextTakeover(t *testing.T) {
 	for name, origins := range map[string]int{"the first origin": 1, "the second origin": 2} {
 		t.Run(name, func(t *testing.T) {
 			bare(t, 8, func(t *testing.T, c *Cluster) {
-				const master, replica = 0, 1
-				masterAndSpares(t, c)
-				replicateSoon(t, c, replica, master)
-				settled(t, c)
-				do(t, c, master, "SET", "a", "1")
-				do(t, c, master, "WAIT", "1", "5000")
-				await(t, "a witness with the write", func() bool { return c.witnessHasAll(master) })
-				witness := c.witnessOf(master, groupOf(c, master))
-				lose := func(host int) {
-					c.Kill(host)
-					c.rebuildMetaIfLost(t, witness)
-				}
-				group, spares := groupOf(c, master), c.allBut(master, replica, witness)
-				lose(replica)
-				lose(master)
-				c.fill(witness, "witness-", "open")
-				for _, origin := range spares[:origins] {
-					await(t, "REPLICATE", func() bool {
-						g := c.Node(origin).Map().Group(group)
-						to := cmp.Or(g.Leader, g.Members[0])
-						return c.Call(origin, "CLUSTER", "REPLICATE", string(to)).Err == nil
-					})
-					beginTakeover(t, c, origin)
-					lose(origin)
-				}
-				c.hosts[witness].disk.SetFault(nil)
-				back(t, c, master)
-				takeOver(t, c, master)
-				await(t, "the end of the witness's store", func() bool {
-					names, _ := c.hosts[witness].disk.GroupNames()
-					return !slices.Contains(names, "witness-"+string(group))
-				})
-				c.Kill(witness) // so that it forgets where its log ended
-				back(t, c, witness)
-				lose(master)
-				origin := spares[origins-1]
-				back(t, c, replica, origin)
-				await(t, "a master", func() bool {
-					c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER")
-					c.Call(replica, "CLUSTER", "FAILOVER", "TAKEOVER")
-					return c.Master(0) >= 0
-				})
-				awaitValue(t, c, c.Master(0), "a", "1")
+				l := loseOrigins(t, c, origins)
+				l.takeOverOnTheOldMaster()
+				c.Kill(l.witness) // so that it forgets where its log ended
+				back(t, c, l.witness)
+				l.lose(l.master)
+				l.bringOriginBack()
 			})
 		})
 	}
+}
+
+// As before, but the witness does not hear the metadata leader. It gets the later maps from the
+// master, and its own metadata log lacks them.
+func TestLostOriginAsksAWitnessWhoseMetadataLogIsBehind(t *testing.T) {
+	bare(t, 8, func(t *testing.T, c *Cluster) {
+		l := loseOrigins(t, c, 2)
+		for _, h := range c.allBut(l.master, l.witness, l.origin) {
+			c.Net.CutBoth(c.Name(h), c.Name(l.witness))
+			c.Net.CutBoth(c.Name(h), c.Name(l.origin)) // until it has started
+		}
+		l.takeOverOnTheOldMaster()
+		c.Kill(l.master)
+		l.bringOriginBack()
+	})
+}
+
+// lostOrigins is a group whose running witness has the key a. All of its members are down.
+type lostOrigins struct {
+	t     *testing.T
+	c     *Cluster
+	group slotmap.GroupID
+
+	master, replica, witness int
+	origin                   int // of the last TAKEOVER
+}
+
+// loseOrigins loses a master and its replica, and then n empty nodes whose TAKEOVERs wait for the
+// witness: the first for room on its disk, the second for any answer.
+func loseOrigins(t *testing.T, c *Cluster, n int) *lostOrigins {
+	l := &lostOrigins{t: t, c: c, master: 0, replica: 1}
+	masterAndSpares(t, c)
+	replicateSoon(t, c, l.replica, l.master)
+	settled(t, c)
+	do(t, c, l.master, "SET", "a", "1")
+	do(t, c, l.master, "WAIT", "1", "5000")
+	await(t, "a witness with the write", func() bool { return c.witnessHasAll(l.master) })
+	l.group = groupOf(c, l.master)
+	l.witness = c.witnessOf(l.master, l.group)
+	l.lose(l.replica)
+	l.lose(l.master)
+	c.fill(l.witness, "witness-", "open")
+	for i, origin := range c.allBut(l.master, l.replica, l.witness)[:n] {
+		await(t, "REPLICATE", func() bool {
+			g := c.Node(origin).Map().Group(l.group)
+			to := cmp.Or(g.Leader, g.Members[0])
+			return c.Call(origin, "CLUSTER", "REPLICATE", string(to)).Err == nil
+		})
+		if i == 1 {
+			c.atNextUse(origin, "group-"+string(l.group)+".2", func() error {
+				c.Net.CutBoth(c.Name(origin), c.Name(l.witness))
+				return nil
+			})
+		}
+		await(t, "a TAKEOVER", func() bool { // the cut may cost the answer of the metadata leader
+			c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER")
+			return c.Node(origin).Map().Group(l.group).Origin == c.Node(origin).Self()
+		})
+		l.lose(origin)
+		l.origin = origin
+	}
+	c.Net.HealAll()
+	c.hosts[l.witness].disk.SetFault(nil)
+	return l
+}
+
+func (l *lostOrigins) lose(host int) {
+	l.c.Kill(host)
+	l.c.rebuildMetaIfLost(l.t, l.witness)
+}
+
+// takeOverOnTheOldMaster returns when the witness has deleted its log.
+func (l *lostOrigins) takeOverOnTheOldMaster() {
+	back(l.t, l.c, l.master)
+	takeOver(l.t, l.c, l.master)
+	await(l.t, "the end of the witness's store", func() bool {
+		names, _ := l.c.hosts[l.witness].disk.GroupNames()
+		return !slices.Contains(names, "witness-"+string(l.group))
+	})
+}
+
+// bringOriginBack starts the replica and the last origin. A TAKEOVER must keep the replica's keys.
+func (l *lostOrigins) bringOriginBack() {
+	t, c := l.t, l.c
+	back(t, c, l.replica, l.origin)
+	c.Net.HealAll()
+	await(t, "a master", func() bool {
+		c.Call(l.origin, "CLUSTER", "FAILOVER", "TAKEOVER")
+		c.Call(l.replica, "CLUSTER", "FAILOVER", "TAKEOVER")
+		return c.Master(0) >= 0
+	})
+	awaitValue(t, c, c.Master(0), "a", "1")
 }
 
 // hasStore reports whether a host has a data member's store whose name has this ending.
