@@ -350,10 +350,10 @@ func (g *Group) keepAnsweringLast() {
 	g.dep.Bus.Handle(g.method(endedMethod), g.lastPosition().serve)
 }
 
-// StopAnsweringLast ends keepAnsweringLast for a data member whose store is removed. Its answer
-// would hide that the node has a later log.
-func StopAnsweringLast(b *bus.Bus, id slotmap.GroupID, generation uint64) {
-	b.Unhandle(methodOf(id, generation, endedMethod, false))
+// StopAnsweringLast ends keepAnsweringLast for a member whose store is removed. Its answer would
+// hide that the node has a later log, or make an origin wait for entries that nobody has.
+func StopAnsweringLast(b *bus.Bus, id slotmap.GroupID, generation uint64, witness bool) {
+	b.Unhandle(methodOf(id, generation, endedMethod, witness))
 }
 
 // AnswerForWitness lets a restarted node tell others where the log of its witness of an older

@@ -589,8 +589,6 @@ func TestLostOriginReturnsAfterTheNextTakeover(t *testing.T) {
 			bare(t, 8, func(t *testing.T, c *Cluster) {
 				l := loseOrigins(t, c, origins)
 				l.takeOverOnTheOldMaster()
-				c.Kill(l.witness) // so that it forgets where its log ended
-				back(t, c, l.witness)
 				l.lose(l.master)
 				l.bringOriginBack()
 			})
@@ -671,10 +669,7 @@ func (l *lostOrigins) lose(host int) {
 func (l *lostOrigins) takeOverOnTheOldMaster() {
 	back(l.t, l.c, l.master)
 	takeOver(l.t, l.c, l.master)
-	await(l.t, "the end of the witness's store", func() bool {
-		names, _ := l.c.hosts[l.witness].disk.GroupNames()
-		return !slices.Contains(names, "witness-"+string(l.group))
-	})
+	awaitNoWitnessStore(l.t, l.c, l.witness, l.group)
 }
 
 // bringOriginBack starts the replica and the last origin. A TAKEOVER must keep the replica's keys.
@@ -688,6 +683,42 @@ func (l *lostOrigins) bringOriginBack() {
 		return c.Master(0) >= 0
 	})
 	awaitValue(t, c, c.Master(0), "a", "1")
+}
+
+// The witness has deleted its log, which was longer than the replica's, since an empty node has
+// taken the group over. That node is lost too. The replica's TAKEOVER does not wait for that log.
+func TestTakeoverAfterTheWitnessHasDeletedItsLog(t *testing.T) {
+	bare(t, 8, func(t *testing.T, c *Cluster) {
+		const master, replica = 0, 1
+		masterAndSpares(t, c)
+		replicateSoon(t, c, replica, master)
+		settled(t, c)
+		do(t, c, master, "SET", "a", "1")
+		do(t, c, master, "WAIT", "1", "5000")
+		group := groupOf(c, master)
+		witness := c.witnessOf(master, group)
+		killUntilFailed(t, c, replica)
+		do(t, c, master, "SET", "b", "2")
+		await(t, "a witness with the write", func() bool { return c.witnessHasAll(master) })
+		empty := c.allBut(master, replica, witness)[0]
+		do(t, c, empty, "CLUSTER", "REPLICATE", string(killUntilFailed(t, c, master)))
+		takeOver(t, c, empty)
+		awaitNoWitnessStore(t, c, witness, group)
+		c.Kill(empty)
+		back(t, c, replica)
+		c.rebuildMetaIfLost(t, witness)
+		takeOver(t, c, replica)
+		awaitValue(t, c, replica, "a", "1")
+	})
+}
+
+// awaitNoWitnessStore waits until a host has deleted its witness of a group's first generation.
+func awaitNoWitnessStore(t *testing.T, c *Cluster, host int, group slotmap.GroupID) {
+	t.Helper()
+	await(t, "the end of the witness's store", func() bool {
+		names, _ := c.hosts[host].disk.GroupNames()
+		return !slices.Contains(names, "witness-"+string(group))
+	})
 }
 
 // hasStore reports whether a host has a data member's store whose name has this ending.

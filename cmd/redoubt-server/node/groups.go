@@ -604,12 +604,10 @@ func (gs *groups) deleteStore(s memberKey) error {
 }
 
 // noteDropped records that a closed member's store is removed, or is about to be: a TAKEOVER must
-// no longer be told where a data member's log ended. The caller holds mu.
+// no longer be told where its log ended. The caller holds mu.
 func (gs *groups) noteDropped(s memberKey) {
 	delete(gs.older, s)
-	if s.role == roleData {
-		shardgroup.StopAnsweringLast(gs.bus, s.group, s.generation)
-	}
+	shardgroup.StopAnsweringLast(gs.bus, s.group, s.generation, s.role == roleWitness)
 }
 
 // retryDeletions deletes the stores that stopGroup could not: it takes space to write the list of
