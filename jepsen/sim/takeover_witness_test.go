@@ -611,6 +611,35 @@ func TestLostOriginAsksAWitnessWhoseMetadataLogIsBehind(t *testing.T) {
 	})
 }
 
+// The lost master comes back while an empty origin waits for the witness, which is then given up.
+// The origin leaves the group to that master, which would otherwise delete the only keys.
+func TestEmptyOriginAsksTheMembersAgain(t *testing.T) {
+	for name, loading := range map[string]time.Duration{"it runs": 0, "it loads": loadingTime} {
+		t.Run(name, func(t *testing.T) {
+			bare(t, 8, func(t *testing.T, c *Cluster) {
+				l := loseOrigins(t, c, 0)
+				origin := c.allBut(l.master, l.replica, l.witness)[0]
+				c.fill(l.witness, "witness-", "open")
+				l.join(origin)
+				beginTakeover(t, c, origin)
+				c.atNextUse(l.master, "group-"+string(l.group), func() error {
+					time.Sleep(loading)
+					return nil
+				})
+				started := make(chan error, 1)
+				go func() { started <- c.Start(l.master) }()
+				time.Sleep(5 * time.Second) // until it is no longer marked as failed
+				c.Kill(l.witness)
+				if err := <-started; err != nil {
+					t.Fatal(err)
+				}
+				await(t, "a master", func() bool { return c.Master(0) >= 0 })
+				awaitValue(t, c, c.Master(0), "a", "1")
+			})
+		})
+	}
+}
+
 // lostOrigins is a group whose running witness has the key a. All of its members are down.
 type lostOrigins struct {
 	t     *testing.T
@@ -637,11 +666,7 @@ func loseOrigins(t *testing.T, c *Cluster, n int) *lostOrigins {
 	l.lose(l.master)
 	c.fill(l.witness, "witness-", "open")
 	for i, origin := range c.allBut(l.master, l.replica, l.witness)[:n] {
-		await(t, "REPLICATE", func() bool {
-			g := c.Node(origin).Map().Group(l.group)
-			to := cmp.Or(g.Leader, g.Members[0])
-			return c.Call(origin, "CLUSTER", "REPLICATE", string(to)).Err == nil
-		})
+		l.join(origin)
 		if i == 1 {
 			c.atNextUse(origin, "group-"+string(l.group)+".2", func() error {
 				c.Net.CutBoth(c.Name(origin), c.Name(l.witness))
@@ -658,6 +683,13 @@ func loseOrigins(t *testing.T, c *Cluster, n int) *lostOrigins {
 	c.Net.HealAll()
 	c.hosts[l.witness].disk.SetFault(nil)
 	return l
+}
+
+func (l *lostOrigins) join(host int) {
+	await(l.t, "REPLICATE", func() bool {
+		g := l.c.Node(host).Map().Group(l.group)
+		return l.c.Call(host, "CLUSTER", "REPLICATE", string(cmp.Or(g.Leader, g.Members[0]))).Err == nil
+	})
 }
 
 func (l *lostOrigins) lose(host int) {

@@ -467,9 +467,14 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 		gs.reconcile()
 		return
 	}
+	gs.takeBack(group, from)
+}
+
+// takeBack commits the generation after group's, with another member as the origin.
+func (gs *groups) takeBack(group *slotmap.Group, from slotmap.NodeID) {
 	ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
 	defer cancel()
-	_, err = gs.topology.Change(ctx,
+	_, err := gs.topology.Change(ctx,
 		slotmap.Takeover(group.ID, from, group.Generation+1).MadeBy(group.ID, group.Generation))
 	gs.log.Warn("TAKEOVER comes late, as another node has more of the group's log: it is taken back",
 		"group", group.ID, "node", from, "error", err)
@@ -598,6 +603,9 @@ func (gs *groups) fillNewGeneration(
 		if superseded, err := gs.isSuperseded(m.Group(s.group)); superseded || err != nil {
 			return errors.Join(err, old.Close())
 		}
+		if err := gs.checkNoMemberHasKeys(m.Group(s.group), old); err != nil {
+			return errors.Join(err, old.Close())
+		}
 	}
 	err = shardgroup.Recover(old, fresh, gs.serverID(s), s.group, m, gs.table, gs.log)
 	if err := errors.Join(err, old.Close()); err != nil {
@@ -606,6 +614,37 @@ func (gs *groups) fillNewGeneration(
 	for _, o := range older {
 		if err := gs.deleteStore(o); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// checkNoMemberHasKeys asks the members once more if a group is about to be rebuilt from a blank
+// store. One that was given up may have come back while the origin waited for a witness, and would
+// delete its keys. The group is left to it. The caller holds mu.
+func (gs *groups) checkNoMemberHasKeys(group *slotmap.Group, old *persistence.GroupStore) error {
+	if blank, err := replica.IsBlank(old); err != nil || !blank {
+		return err
+	}
+	key := memberKey{group.ID, roleData, group.Generation}
+	for _, id := range group.Members {
+		n := gs.topology.Map().Node(id)
+		if n == nil || !gs.isAwaited(n) {
+			continue
+		}
+		has, known := shardgroup.HasLog(gs.ctx, gs.bus, n, group)
+		if has && gs.asking.start() {
+			gs.background(func() {
+				defer gs.asking.finish()
+				gs.takeBack(group, id)
+			})
+		}
+		if !known { // it may be loading its keys
+			stored, silent := gs.askWhoStores([]*slotmap.Node{n}, key)
+			has = len(stored)+len(silent) > 0
+		}
+		if has {
+			return fmt.Errorf("%w: %s", errWaitsForNode, id)
 		}
 	}
 	return nil
