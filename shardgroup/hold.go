@@ -141,6 +141,9 @@ func (g *Group) endHold(ctx context.Context, h replica.Hold) (why string, err er
 	if group == nil {
 		return "the map does not have this group", nil
 	}
+	if group.Generation < g.opt.Generation { // its members and its skipped entries are others
+		return "the map has missed this generation of the group", nil
+	}
 	if slices.Contains(group.Skipped, slotmap.LogEntry(h.Entry)) {
 		return "", nil
 	}

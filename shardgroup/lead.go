@@ -174,9 +174,10 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	r.watchStall()
 	r.warnIfAhead()
 	if _, held := g.replica.Held(); held {
-		m := g.dep.Topology.Map()
-		r.members(ctx, m) // a change of the members may let the group go on
-		r.report(ctx, m)
+		if m := g.dep.Topology.Map(); !r.claimGeneration(ctx, m) {
+			r.members(ctx, m) // a change of the members may let the group go on
+			r.report(ctx, m)
+		}
 		return
 	}
 	if !g.Leading() {

@@ -400,7 +400,8 @@ func applySeizeSlots(d *draft, c Change) error {
 // ClaimGeneration is ReportLeader from a generation that the map has missed; MadeBy says which.
 // That ends the generation which the map knows, as the TAKEOVER had done. It has no effect if the
 // group has reached the claimed one. A leader that is no member (see moveBack) is listed as a
-// former one, and hands over when a member has its data.
+// former one, and hands over when a member has its data. The older generation's skipped entries are
+// dropped; the leader claims its own (ClaimSkipped).
 func ClaimGeneration(group GroupID, leader NodeID, term uint64) Change {
 	return Change{Kind: KindClaimGeneration, Group: group, ID: leader, Term: term}
 }

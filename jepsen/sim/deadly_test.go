@@ -230,6 +230,30 @@ func TestEntrySkippedBesideAMissedGeneration(t *testing.T) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
+// The master of a generation that a rebuilt map has missed is held. It claims its generation all
+// the same, or the map would never list the entry as skipped for it.
+func TestHeldInAMissedGeneration(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		const master, origin = 0, 1
+		masterAndSpares(t, c)
+		replicateSoon(t, c, origin, master)
+		settled(t, c)
+		loseMajority(t, c, origin)
+		do(t, c, origin, "SET", "a", "1")
+		c.Plant("deadly", origin, master)
+		c.Call(origin, "APPEND", "a", "deadly")
+		supervised(t, c, "the hold", func() bool { return c.held(origin) })
+		c.KillAll()
+		back(t, c, master)
+		c.rebuildMeta(t, master)
+		back(t, c, origin)
+		supervised(t, c, "the entry is skipped", func() bool {
+			m := c.Master(0)
+			return m >= 0 && c.Call(m, "GET", "a").Value.String() == "1"
+		})
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // TestDeadlyEntryAndNewcomer: a node becomes a member by the map while the leader is held, and so
 // takes nobody in. It promises to hold at the entry as well, and the group goes on without it.
 func TestDeadlyEntryAndNewcomer(t *testing.T) {
