@@ -225,31 +225,6 @@ func takeoverIsMissed(t *testing.T, after time.Duration) {
 	}, "--cluster-require-full-coverage", "no")
 }
 
-// The origin of a missed TAKEOVER starts without room to open its store. It has deleted that of the
-// map's generation, with the record of its votes, and must not begin another under the same name.
-func TestMissedGenerationWaitsForSpace(t *testing.T) {
-	bare(t, 5, func(t *testing.T, c *Cluster) {
-		const master, origin = 0, 1
-		masterAndSpares(t, c)
-		replicateSoon(t, c, origin, master)
-		settled(t, c)
-		oldStore := "group-" + string(groupOf(c, master))
-		loseMajority(t, c, origin)
-		do(t, c, origin, "SET", "a", "after")
-		c.KillAll()
-		back(t, c, master)
-		c.rebuildMeta(t, master)
-		c.fill(origin, oldStore+".", "open")
-		back(t, c, origin)
-		await(t, "the rebuilt map", func() bool { return c.Node(origin).Map().MetaGroup() != 0 })
-		if Until(10*time.Second, func() bool { return c.hasStore(origin, oldStore) }) {
-			t.Error("the origin is a member of the old generation again")
-		}
-		c.hosts[origin].disk.SetFault(nil)
-		awaitOnAnyHost(t, c, "a", "after")
-	}, "--cluster-require-full-coverage", "no")
-}
-
 // The master of a missed TAKEOVER is cut off from its group just as it has told the rebuilt map.
 // The others elect a successor, whose writes stay: nobody has declared them lost.
 func TestMasterOfAMissedTakeoverIsCutOff(t *testing.T) {

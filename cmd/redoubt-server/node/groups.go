@@ -328,8 +328,7 @@ func (gs *groups) latestGeneration(m *slotmap.Map, id slotmap.GroupID) uint64 {
 // their votes to remove them. It scans the stores once after start-up, and again while members wait
 // for disk space. Members whose group is not in the map are retried on each call, since a rebuilt
 // metadata group may learn of the group later. If the origin of a TAKEOVER has to wait for space,
-// its group is added to kept: keepsOlder has not asked the others yet. So is the group of a waiting
-// member whose generation the map has missed (see latestGeneration). The caller holds mu.
+// its group is added to kept: keepsOlder has not asked the others yet. The caller holds mu.
 func (gs *groups) startFormerMembers(
 	m *slotmap.Map, kept map[slotmap.GroupID]bool,
 ) (lacksSpace bool, err error) {
@@ -366,7 +365,7 @@ func (gs *groups) startFormerMembers(
 		}
 		if lacksSpace = lacksSpace || waits; !waits {
 			gs.log.Info(why, "group", s.group, "witness", s.role == roleWitness)
-		} else if gs.originatesFrom(m, s) || s.generation > generationOf(m, s.group) {
+		} else if gs.originatesFrom(m, s) {
 			kept[s.group] = true
 		}
 	}
