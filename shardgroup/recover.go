@@ -246,8 +246,8 @@ func (g *Group) NotSuperseded(ctx context.Context, later *slotmap.Group) *slotma
 	return found.Load()
 }
 
-// HasLog asks a node's member of a group whether its lastPosition is that of any entry. That is not
-// known if the node is silent, or has not opened that member yet.
+// HasLog asks a node whether it has any entry of a group, of this or an older generation. That is
+// not known if the node is silent, or has not opened that member yet.
 func HasLog(ctx context.Context, b *bus.Bus, n *slotmap.Node, g *slotmap.Group) (has, known bool) {
 	end := askLogEnd(ctx, b, n.ServerID(), methodOf(g.ID, g.Generation, "last", false), withGeneration)
 	return end.last.entry.Index > 0, end.state == endKnown

@@ -640,6 +640,29 @@ func TestEmptyOriginAsksTheMembersAgain(t *testing.T) {
 	}
 }
 
+// As before, but the master reaches only the origin, and so is still marked as failed.
+func TestEmptyOriginAsksAMemberThatIsMarkedAsFailed(t *testing.T) {
+	bare(t, 8, func(t *testing.T, c *Cluster) {
+		l := loseOrigins(t, c, 0)
+		origin := c.allBut(l.master, l.replica, l.witness)[0]
+		c.fill(l.witness, "witness-", "open")
+		l.join(origin)
+		beginTakeover(t, c, origin)
+		c.Isolate(l.master)
+		back(t, c, l.master)
+		c.Net.HealBoth(c.Name(l.master), c.Name(origin))
+		c.Kill(l.witness)
+		c.rebuildMetaIfLost(t, origin)
+		await(t, "the origin's decision", func() bool {
+			g := c.Node(origin).Map().Group(l.group)
+			return g.Leader != "" || g.Origin != c.Node(origin).Self()
+		})
+		c.Net.HealAll()
+		await(t, "a master", func() bool { return c.Master(0) >= 0 })
+		awaitValue(t, c, c.Master(0), "a", "1")
+	})
+}
+
 // lostOrigins is a group whose running witness has the key a. All of its members are down.
 type lostOrigins struct {
 	t     *testing.T

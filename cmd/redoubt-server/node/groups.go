@@ -110,7 +110,7 @@ type groups struct {
 	events    *fsm.Events // likewise
 
 	changing  busy                            // one change of cluster at a time
-	asking    busy                            // keepsOlder is asking for the longest log
+	asking    busy                            // an origin asks for the longest log, or yields
 	reporting busy                            // reportDiskFull is changing the map
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 	restarts  atomic.Int32                    // calls of restartMembers that are not over
@@ -496,6 +496,7 @@ func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err er
 	case errors.Is(err, errWaitsForNode):
 		gs.warnOfWait(s.group, err)
 	case errors.Is(err, errTakeoverMissed): // see resumeOlder
+	case errors.Is(err, errPassesOrigin): // passOrigin logs that
 	case err != nil:
 		return false, fmt.Errorf("group %s cannot be started: %w", s.group, err)
 	}

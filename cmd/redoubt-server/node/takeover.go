@@ -41,7 +41,8 @@ import (
 // are waited for. So is a node that is still loading its keys, or has not seen the change yet and
 // could still be elected. If the member with the longest log is lost after all, only the closed
 // witness may have its last writes, and the next origin copies them from there
-// (takeover_witness.go).
+// (takeover_witness.go). That copy may take long, and a lost member may return meanwhile. So an
+// origin that is still empty after it asks the members a last time (yieldIfBlank).
 //
 // A rebuilt metadata group may have missed the change. A node that runs no member of the new
 // generation yet then goes back to the one that it has closed (resumeOlder). One that does waits,
@@ -467,11 +468,11 @@ func (gs *groups) askBeforeBeginning(group *slotmap.Group, older *shardgroup.Gro
 		gs.reconcile()
 		return
 	}
-	gs.takeBack(group, from)
+	gs.passOrigin(group, from)
 }
 
-// takeBack commits the generation after group's, with another member as the origin.
-func (gs *groups) takeBack(group *slotmap.Group, from slotmap.NodeID) {
+// passOrigin commits the generation after group's, with another member as the origin.
+func (gs *groups) passOrigin(group *slotmap.Group, from slotmap.NodeID) {
 	ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
 	defer cancel()
 	_, err := gs.topology.Change(ctx,
@@ -558,8 +559,9 @@ func (gs *groups) checkTakeoverMissed(
 }
 
 // fillNewGeneration copies the state of the older generation into the store of one that is rebuilt
-// from this node, and removes the older stores. decided is the map by which s is being started. The
-// caller holds mu.
+// from this node, and removes the older stores. decided is the map by which s is being started. It
+// fails while the origin has to wait, and leaves the store blank if a later generation has begun.
+// The caller holds mu.
 func (gs *groups) fillNewGeneration(
 	decided *slotmap.Map, s memberKey, fresh *persistence.GroupStore,
 ) error {
@@ -603,7 +605,7 @@ func (gs *groups) fillNewGeneration(
 		if superseded, err := gs.isSuperseded(m.Group(s.group)); superseded || err != nil {
 			return errors.Join(err, old.Close())
 		}
-		if err := gs.checkNoMemberHasKeys(m.Group(s.group), old); err != nil {
+		if err := gs.yieldIfBlank(m.Group(s.group), old); err != nil {
 			return errors.Join(err, old.Close())
 		}
 	}
@@ -619,35 +621,58 @@ func (gs *groups) fillNewGeneration(
 	return nil
 }
 
-// checkNoMemberHasKeys asks the members once more if a group is about to be rebuilt from a blank
-// store. One that was given up may have come back while the origin waited for a witness, and would
-// delete its keys. The group is left to it. The caller holds mu.
-func (gs *groups) checkNoMemberHasKeys(group *slotmap.Group, old *persistence.GroupStore) error {
+// errPassesOrigin is returned while an empty origin leaves its group to another member.
+var errPassesOrigin = errors.New("another member has more of the group's log")
+
+// yieldIfBlank fails if a group is about to be rebuilt from a blank store, and another member may
+// have keys. It then leaves the group to one that has. The caller holds mu.
+func (gs *groups) yieldIfBlank(group *slotmap.Group, old *persistence.GroupStore) error {
 	if blank, err := replica.IsBlank(old); err != nil || !blank {
 		return err
 	}
-	key := memberKey{group.ID, roleData, group.Generation}
-	for _, id := range group.Members {
+	to, err := gs.memberWithLog(group)
+	if to == "" {
+		return err
+	}
+	if gs.asking.start() {
+		gs.background(func() {
+			defer gs.asking.finish()
+			gs.passOrigin(group, to)
+		})
+	}
+	return errPassesOrigin
+}
+
+// memberWithLog returns another member that has any of the group's log. If there is none, it fails
+// if one has to be waited for. It asks those that are marked as failed too: they may be back.
+func (gs *groups) memberWithLog(group *slotmap.Group) (slotmap.NodeID, error) {
+	has, mayHave := make([]bool, len(group.Members)), make([]bool, len(group.Members))
+	var wg sync.WaitGroup
+	for i, id := range group.Members {
 		n := gs.topology.Map().Node(id)
-		if n == nil || !gs.isAwaited(n) {
+		if n == nil || id == gs.topology.Self() {
 			continue
 		}
-		has, known := shardgroup.HasLog(gs.ctx, gs.bus, n, group)
-		if has && gs.asking.start() {
-			gs.background(func() {
-				defer gs.asking.finish()
-				gs.takeBack(group, id)
-			})
-		}
-		if !known { // it may be loading its keys
-			stored, silent := gs.askWhoStores([]*slotmap.Node{n}, key)
-			has = len(stored)+len(silent) > 0
-		}
-		if has {
-			return fmt.Errorf("%w: %s", errWaitsForNode, id)
-		}
+		wg.Go(func() {
+			var known bool
+			if has[i], known = shardgroup.HasLog(gs.ctx, gs.bus, n, group); !known {
+				key := memberKey{group.ID, roleData, group.Generation}
+				unopened, silent := gs.askWhoStores([]*slotmap.Node{n}, key)
+				mayHave[i] = len(unopened) > 0 || len(silent) > 0 && gs.isAwaited(n)
+			}
+		})
 	}
-	return nil
+	wg.Wait()
+	if i := slices.Index(has, true); i >= 0 {
+		return group.Members[i], nil
+	}
+	if i := slices.Index(mayHave, true); i >= 0 {
+		return "", fmt.Errorf("%w: %s", errWaitsForNode, group.Members[i])
+	}
+	if gs.ctx.Err() != nil { // this node is stopping, so the lack of answers proves nothing
+		return "", errWaitsForNode
+	}
+	return "", nil
 }
 
 // latestStore opens the store of the newest of these generations that is not blank, or of the

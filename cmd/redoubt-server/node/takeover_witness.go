@@ -286,11 +286,14 @@ func (gs *groups) isSuperseded(g *slotmap.Group) (bool, error) {
 	}
 	for _, id := range g.OlderWitnesses {
 		n := own.Node(id)
-		if n == nil || !gs.isAwaited(n) || member == nil {
+		if n == nil || !gs.isAwaited(n) {
 			continue
 		}
+		if member == nil {
+			return false, fmt.Errorf("%w: %s: %w", errWaitsForNode, id, errChanging)
+		}
 		theirs, err := member.FetchMap(gs.ctx, n.ServerID(), own.Version, lostNodeTimeout)
-		if err != nil && !errors.Is(err, bus.ErrNoMethod) {
+		if err != nil {
 			return false, fmt.Errorf("%w: %s: %w", errWaitsForNode, id, err)
 		}
 		if hasLater(theirs) {
