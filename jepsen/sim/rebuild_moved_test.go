@@ -582,7 +582,7 @@ func TestChangeThatOnlyTheOldMetadataGroupCommits(t *testing.T) {
 		c.rebuildMeta(t, stale)
 		c.hosts[slow].disk.SetFault(func(what, _ string) error {
 			if what == "config" {
-				time.Sleep(3 * time.Second)
+				time.Sleep(3 * time.Second) // it saves the map before it leaves the old group
 			}
 			return nil
 		})

@@ -180,7 +180,7 @@ func (g *rebuiltGroup) sendTakeover(origin int) error {
 	answer := make(chan error, 1)
 	go func() { answer <- g.c.Call(origin, "CLUSTER", "FAILOVER", "TAKEOVER").Err }()
 	for len(answer) == 0 && !accepted() {
-		time.Sleep(2 * time.Millisecond)
+		time.Sleep(2 * time.Millisecond) // polls often, so that the fault meets the rebuild
 	}
 	if accepted() {
 		g.note("host %d takes the group over, and owes %d writes", origin, g.onRunningHosts())
@@ -211,7 +211,7 @@ func (g *rebuiltGroup) follow(refusal error) (next int) {
 	return -1
 }
 
-// disturbRebuild plays a fault, or none, on a TAKEOVER that has just changed the map.
+// disturbRebuild plays a fault, or none, at a random moment after a TAKEOVER has changed the map.
 func (g *rebuiltGroup) disturbRebuild(origin int) {
 	time.Sleep(g.upTo([]time.Duration{10, 10, 300}[g.rng.IntN(3)] * time.Millisecond))
 	witness := g.oneOf(g.witnesses())

@@ -618,12 +618,9 @@ func TestEmptyOriginAsksTheMembersAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bare(t, 8, func(t *testing.T, c *Cluster) {
 				l := loseOrigins(t, c, 0)
-				origin := c.allBut(l.master, l.replica, l.witness)[0]
-				c.fill(l.witness, "witness-", "open")
-				l.join(origin)
-				beginTakeover(t, c, origin)
+				l.beginWithEmptyOrigin()
 				c.atNextUse(l.master, "group-"+string(l.group), func() error {
-					time.Sleep(loading)
+					time.Sleep(loading) // the store is slow to open
 					return nil
 				})
 				started := make(chan error, 1)
@@ -644,10 +641,7 @@ func TestEmptyOriginAsksTheMembersAgain(t *testing.T) {
 func TestEmptyOriginAsksAMemberThatIsMarkedAsFailed(t *testing.T) {
 	bare(t, 8, func(t *testing.T, c *Cluster) {
 		l := loseOrigins(t, c, 0)
-		origin := c.allBut(l.master, l.replica, l.witness)[0]
-		c.fill(l.witness, "witness-", "open")
-		l.join(origin)
-		beginTakeover(t, c, origin)
+		origin := l.beginWithEmptyOrigin()
 		c.Isolate(l.master)
 		back(t, c, l.master)
 		c.Net.HealBoth(c.Name(l.master), c.Name(origin))
@@ -706,6 +700,15 @@ func loseOrigins(t *testing.T, c *Cluster, n int) *lostOrigins {
 	c.Net.HealAll()
 	c.hosts[l.witness].disk.SetFault(nil)
 	return l
+}
+
+// beginWithEmptyOrigin sends TAKEOVER to a spare, which then waits for room on the witness's disk.
+func (l *lostOrigins) beginWithEmptyOrigin() (origin int) {
+	origin = l.c.allBut(l.master, l.replica, l.witness)[0]
+	l.c.fill(l.witness, "witness-", "open")
+	l.join(origin)
+	beginTakeover(l.t, l.c, origin)
+	return origin
 }
 
 func (l *lostOrigins) join(host int) {
