@@ -611,6 +611,22 @@ func TestLostOriginAsksAWitnessWhoseMetadataLogIsBehind(t *testing.T) {
 	})
 }
 
+// As before, but the witness was down at the first TAKEOVER: the origin's map marks it as failed.
+func TestLostOriginAsksAWitnessThatIsMarkedAsFailed(t *testing.T) {
+	bare(t, 8, func(t *testing.T, c *Cluster) {
+		l := loseOrigins(t, c, 0)
+		c.hosts[l.witness].disk.SetFault(nil)
+		l.origin = c.allBut(l.master, l.replica, l.witness)[0]
+		l.join(l.origin)
+		c.Kill(l.witness)
+		l.loseWithoutRoom(l.origin)
+		back(t, c, l.witness)
+		l.takeOverOnTheOldMaster()
+		l.lose(l.master)
+		l.bringOriginBack()
+	})
+}
+
 // The lost master comes back while an empty origin waits for the witness, which is then given up.
 // The origin leaves the group to that master, which would otherwise delete the only keys.
 func TestEmptyOriginAsksTheMembersAgain(t *testing.T) {
@@ -618,14 +634,16 @@ func TestEmptyOriginAsksTheMembersAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bare(t, 8, func(t *testing.T, c *Cluster) {
 				l := loseOrigins(t, c, 0)
-				l.beginWithEmptyOrigin()
+				origin := l.beginWithEmptyOrigin()
 				c.atNextUse(l.master, "group-"+string(l.group), func() error {
 					time.Sleep(loading) // the store is slow to open
 					return nil
 				})
 				started := make(chan error, 1)
 				go func() { started <- c.Start(l.master) }()
-				time.Sleep(5 * time.Second) // until it is no longer marked as failed
+				await(t, "the end of the mark", func() bool {
+					return !c.Node(origin).Map().Node(l.masterID).Failed
+				})
 				c.Kill(l.witness)
 				if err := <-started; err != nil {
 					t.Fatal(err)
@@ -657,28 +675,67 @@ func TestEmptyOriginAsksAMemberThatIsMarkedAsFailed(t *testing.T) {
 	})
 }
 
-// lostOrigins is a group whose running witness has the key a. All of its members are down.
+// A replica is lost as the origin, and the witness has cut its log. The next origin is empty, and
+// its command does not ask the closed witness. It must not begin without keys, or the replica would
+// delete its own. It waits until the replica is back, or the operator stops the witness.
+func TestEmptyOriginWaitsBesideAWitnessThatHasCutItsLog(t *testing.T) {
+	for name, want := range map[string]string{"the replica returns": "200", "the witness stops": ""} {
+		t.Run(name, func(t *testing.T) {
+			bare(t, 8, func(t *testing.T, c *Cluster) {
+				l := newLostOrigins(t, c, 200)
+				c.Kill(l.master, l.witness)
+				l.loseWithoutRoom(l.replica)
+				back(t, c, l.witness)
+				c.rebuildMetaIfLost(t, l.witness)
+				empty := c.allBut(l.master, l.replica, l.witness)[0]
+				l.join(empty)
+				if Until(time.Minute, func() bool {
+					return c.Call(empty, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+				}) {
+					t.Fatal("the group has begun without keys")
+				}
+				if want == "" {
+					c.Kill(l.witness)
+					c.rebuildMetaIfLost(t, empty)
+				} else {
+					back(t, c, l.replica)
+				}
+				await(t, "a master", func() bool { return c.Master(0) >= 0 })
+				awaitValue(t, c, c.Master(0), "a", want)
+			}, "--raft-snapshot-entries", "20", "--raft-trailing-entries", "5")
+		})
+	}
+}
+
+// lostOrigins is a group with the key a, whose members and origins are lost one by one.
 type lostOrigins struct {
 	t     *testing.T
 	c     *Cluster
 	group slotmap.GroupID
 
+	masterID                 slotmap.NodeID
 	master, replica, witness int
 	origin                   int // of the last TAKEOVER
+}
+
+// newLostOrigins makes a master, a replica and a witness, and counts up to n in the key a.
+func newLostOrigins(t *testing.T, c *Cluster, n int) *lostOrigins {
+	l := &lostOrigins{t: t, c: c, master: 0, replica: 1}
+	masterAndSpares(t, c)
+	replicateSoon(t, c, l.replica, l.master)
+	settled(t, c)
+	countSlowly(t, c, l.master, "a", n)
+	do(t, c, l.master, "WAIT", "1", "5000")
+	await(t, "a witness with the write", func() bool { return c.witnessHasAll(l.master) })
+	l.group, l.masterID = groupOf(c, l.master), c.Node(l.master).Self()
+	l.witness = c.witnessOf(l.master, l.group)
+	return l
 }
 
 // loseOrigins loses a master and its replica, and then n empty nodes whose TAKEOVERs wait for the
 // witness: the first for room on its disk, the second for any answer.
 func loseOrigins(t *testing.T, c *Cluster, n int) *lostOrigins {
-	l := &lostOrigins{t: t, c: c, master: 0, replica: 1}
-	masterAndSpares(t, c)
-	replicateSoon(t, c, l.replica, l.master)
-	settled(t, c)
-	do(t, c, l.master, "SET", "a", "1")
-	do(t, c, l.master, "WAIT", "1", "5000")
-	await(t, "a witness with the write", func() bool { return c.witnessHasAll(l.master) })
-	l.group = groupOf(c, l.master)
-	l.witness = c.witnessOf(l.master, l.group)
+	l := newLostOrigins(t, c, 1)
 	l.lose(l.replica)
 	l.lose(l.master)
 	c.fill(l.witness, "witness-", "open")
@@ -700,6 +757,16 @@ func loseOrigins(t *testing.T, c *Cluster, n int) *lostOrigins {
 	c.Net.HealAll()
 	c.hosts[l.witness].disk.SetFault(nil)
 	return l
+}
+
+// loseWithoutRoom sends TAKEOVER to a member, and kills it while it waits for room on its own disk.
+func (l *lostOrigins) loseWithoutRoom(origin int) {
+	t, c := l.t, l.c
+	c.rebuildMetaIfLost(t, origin)
+	c.fill(origin, "group-"+string(l.group)+".", "log", "stable", "snapshot")
+	beginTakeover(t, c, origin)
+	c.Kill(origin)
+	c.hosts[origin].disk.SetFault(nil)
 }
 
 // beginWithEmptyOrigin sends TAKEOVER to a spare, which then waits for room on the witness's disk.
@@ -730,10 +797,16 @@ func (l *lostOrigins) takeOverOnTheOldMaster() {
 	awaitNoWitnessStore(l.t, l.c, l.witness, l.group)
 }
 
-// bringOriginBack starts the replica and the last origin. A TAKEOVER must keep the replica's keys.
+// bringOriginBack starts the last origin, and the replica when that runs a member: it would find
+// the replica's keys otherwise. A TAKEOVER must keep those.
 func (l *lostOrigins) bringOriginBack() {
 	t, c := l.t, l.c
-	back(t, c, l.replica, l.origin)
+	back(t, c, l.origin)
+	await(t, "the origin's member", func() bool {
+		return slices.ContainsFunc(c.Node(l.origin).Groups(),
+			func(g cluster.GroupStatus) bool { return g.ID == l.group })
+	})
+	back(t, c, l.replica)
 	c.Net.HealAll()
 	await(t, "a master", func() bool {
 		c.Call(l.origin, "CLUSTER", "FAILOVER", "TAKEOVER")

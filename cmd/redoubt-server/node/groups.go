@@ -579,12 +579,6 @@ func (gs *groups) stopGroup(s memberKey, wipe bool) {
 	}
 	gs.log.Info("this node is no longer a member of the group; removing its copy", "group", s.group,
 		"witness", g.Witness())
-	// Save the map first: with an older map a restart would start this member again, empty, and it
-	// might follow a deposed leader (see newcomers in package replica). If saving fails, remove the
-	// store all the same: the disk may be full.
-	if err := gs.saveMapLocked(); err != nil {
-		gs.log.Warn("the cluster config file cannot be written", "error", err)
-	}
 	if err := gs.deleteStore(s); err != nil {
 		gs.log.Error("removing a group's data", "group", s.group, "error", err)
 		if persistence.IsDiskFull(err) {
@@ -596,6 +590,13 @@ func (gs *groups) stopGroup(s memberKey, wipe bool) {
 // deleteStore removes the store of a closed member. Only wipe, which removes all stores, does
 // without it. The caller holds mu.
 func (gs *groups) deleteStore(s memberKey) error {
+	// Save the map first. With an older map a restart would start this member again, empty, and it
+	// might follow a deposed leader (see newcomers in package replica). Nor would it tell a lost
+	// origin of the later generation (isSuperseded). If saving fails, remove the store all the same:
+	// the disk may be full.
+	if err := gs.saveMapLocked(); err != nil {
+		gs.log.Warn("the cluster config file cannot be written", "error", err)
+	}
 	if err := gs.identity.dropStore(s.store()); err != nil {
 		return err
 	}

@@ -477,8 +477,13 @@ func (gs *groups) passOrigin(group *slotmap.Group, from slotmap.NodeID) {
 	defer cancel()
 	_, err := gs.topology.Change(ctx,
 		slotmap.Takeover(group.ID, from, group.Generation+1).MadeBy(group.ID, group.Generation))
+	if err != nil { // the next reconcile asks again
+		gs.log.Warn("TAKEOVER comes late, and cannot be taken back yet", "group", group.ID,
+			"node", from, "error", err)
+		return
+	}
 	gs.log.Warn("TAKEOVER comes late, as another node has more of the group's log: it is taken back",
-		"group", group.ID, "node", from, "error", err)
+		"group", group.ID, "node", from)
 }
 
 // whoHasMore returns the other member of the older generation that leads it or has the longest log;
@@ -586,8 +591,9 @@ func (gs *groups) fillNewGeneration(
 	if err != nil {
 		return err
 	}
+	copies := &witnessCopies{gs: gs, m: m}
 	if unfinished {
-		if older, err = gs.addWitnessedStore(m, older); err != nil {
+		if older, err = copies.addWitnessedStore(older); err != nil {
 			return err
 		}
 	}
@@ -596,7 +602,7 @@ func (gs *groups) fillNewGeneration(
 			return nil
 		}
 		const replacesKeys = false // the command has checked that (Group.AskCanCopy)
-		return gs.copyFromWitness(m, o, store, older, replacesKeys)
+		return copies.copyFromWitness(o, store, older, replacesKeys)
 	})
 	if err != nil {
 		return err
@@ -605,9 +611,10 @@ func (gs *groups) fillNewGeneration(
 		if superseded, err := gs.isSuperseded(m.Group(s.group)); superseded || err != nil {
 			return errors.Join(err, old.Close())
 		}
-		if err := gs.yieldIfBlank(m.Group(s.group), old); err != nil {
+		if err := gs.yieldIfBlank(m.Group(s.group), old, copies); err != nil {
 			return errors.Join(err, old.Close())
 		}
+		copies.logGivenUp(s.group)
 	}
 	err = shardgroup.Recover(old, fresh, gs.serverID(s), s.group, m, gs.table, gs.log)
 	if err := errors.Join(err, old.Close()); err != nil {
@@ -625,14 +632,17 @@ func (gs *groups) fillNewGeneration(
 var errPassesOrigin = errors.New("another member has more of the group's log")
 
 // yieldIfBlank fails if a group is about to be rebuilt from a blank store, and another member may
-// have keys. It then leaves the group to one that has. The caller holds mu.
-func (gs *groups) yieldIfBlank(group *slotmap.Group, old *persistence.GroupStore) error {
+// have keys, or a witness shows that the group had some. It leaves the group to a member that has
+// any. The caller holds mu.
+func (gs *groups) yieldIfBlank(
+	group *slotmap.Group, old *persistence.GroupStore, copies *witnessCopies,
+) error {
 	if blank, err := replica.IsBlank(old); err != nil || !blank {
 		return err
 	}
 	to, err := gs.memberWithLog(group)
 	if to == "" {
-		return err
+		return cmp.Or(err, copies.checkNoLogDeleted())
 	}
 	if gs.asking.start() {
 		gs.background(func() {

@@ -45,6 +45,10 @@ import (
 //     those writes would count for more than the older stores that have them. So in the end the
 //     origin asks the listed nodes for their maps, and does not begin if one has a later
 //     generation.
+//  7. The command asks only running witnesses, so after a lost origin it is not refused for a log
+//     that has been cut. If the origin has nothing of its own either, the group would begin without
+//     keys, and returning members would delete theirs. So it waits until one of them is back
+//     (yieldIfBlank), or the witness is stopped. It does not for a witness on its own node.
 //
 // An origin whose newest store is empty may follow another origin, which was lost before it had its
 // copy. It asks the listed nodes for the generations of their witnesses. If one is later than all
@@ -100,10 +104,43 @@ type witnessRequest struct {
 	Offset int64 `json:"offset,omitempty"`
 }
 
+// witnessCopies makes the copies of one attempt to rebuild a group. Its user holds mu.
+type witnessCopies struct {
+	gs     *groups
+	m      *slotmap.Map
+	failed []failedCopy // given up if the attempt succeeds
+}
+
+// failedCopy says why the origin cannot get what a node's witness has.
+type failedCopy struct {
+	node slotmap.NodeID
+	err  error
+}
+
+// checkNoLogDeleted fails if the witness of another node has deleted entries that the origin lacks.
+func (cs *witnessCopies) checkNoLogDeleted() error {
+	for _, f := range cs.failed {
+		if errors.Is(f.err, replica.ErrCompacted) && f.node != cs.gs.topology.Self() {
+			return fmt.Errorf("%w: witness %s has deleted the log, and this node has no keys: "+
+				"start a node that has them. To give them up, stop the witness", errWaitsForNode, f.node)
+		}
+	}
+	return nil
+}
+
+// logGivenUp reports the failed copies, when the group is rebuilt without them.
+func (cs *witnessCopies) logGivenUp(group slotmap.GroupID) {
+	for _, f := range cs.failed {
+		cs.gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", group,
+			"node", f.node, "error", f.err)
+	}
+}
+
 // addWitnessedStore returns the origin's older stores. If the newest is blank, it first copies from
 // the latest witness that has anything of a later generation than the origin has, into a store that
-// it adds if need be. The caller holds mu.
-func (gs *groups) addWitnessedStore(m *slotmap.Map, older []memberKey) ([]memberKey, error) {
+// it adds if need be.
+func (cs *witnessCopies) addWitnessedStore(older []memberKey) ([]memberKey, error) {
+	gs, m := cs.gs, cs.m
 	lacked, err := gs.firstLackedGeneration(older)
 	newestIsBlank := slices.ContainsFunc(older, func(s memberKey) bool {
 		return s.generation >= lacked
@@ -120,7 +157,7 @@ func (gs *groups) addWitnessedStore(m *slotmap.Map, older []memberKey) ([]member
 			older, gs.older[s] = append(older, s), true
 		}
 		replacesKeys := lacked > 0
-		return gs.copyFromWitness(m, s, store, []memberKey{s}, replacesKeys)
+		return cs.copyFromWitness(s, store, []memberKey{s}, replacesKeys)
 	}
 	store, _, err := gs.latestStore(witnessed, fill)
 	if err != nil {
@@ -202,10 +239,11 @@ func (gs *groups) serveWitnessed(_ context.Context, _ bus.Identity, id []byte) (
 
 // copyFromWitness adds to the store of the closed member s what a witness of its generation has
 // beyond it. older lists all of the origin's stores, the newest first. For replacesKeys see
-// witnessCopy. The caller holds mu.
-func (gs *groups) copyFromWitness(
-	m *slotmap.Map, s memberKey, old *persistence.GroupStore, older []memberKey, replacesKeys bool,
+// witnessCopy.
+func (cs *witnessCopies) copyFromWitness(
+	s memberKey, old *persistence.GroupStore, older []memberKey, replacesKeys bool,
 ) error {
+	gs, m := cs.gs, cs.m
 	last, err := replica.LastOf(old)
 	if err != nil {
 		return err
@@ -237,8 +275,7 @@ func (gs *groups) copyFromWitness(
 		case gs.ctx.Err() != nil:
 		case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
 			errors.Is(err, replica.ErrCommitted), errors.Is(err, shardgroup.ErrBeganEmpty):
-			gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", s.group,
-				"node", n.ID, "error", err)
+			cs.failed = append(cs.failed, failedCopy{n.ID, err})
 		case err != nil:
 			return fmt.Errorf("copying from the witness: %w", err)
 		}
@@ -277,7 +314,8 @@ func (gs *groups) askWhoStores(
 }
 
 // isSuperseded reports whether this node, or one of g's OlderWitnesses, knows of a later generation
-// than g's. It fails if one has to be waited for. The caller holds mu.
+// than g's. It fails if one has to be waited for. It asks those that are marked as failed too: the
+// mark may be as stale as the generation. The caller holds mu.
 func (gs *groups) isSuperseded(g *slotmap.Group) (bool, error) {
 	hasLater := func(m *slotmap.Map) bool { return m != nil && generationOf(m, g.ID) > g.Generation }
 	own, member := gs.topology.Map(), gs.topology.metaMember()
@@ -286,14 +324,14 @@ func (gs *groups) isSuperseded(g *slotmap.Group) (bool, error) {
 	}
 	for _, id := range g.OlderWitnesses {
 		n := own.Node(id)
-		if n == nil || !gs.isAwaited(n) {
+		if n == nil || id == gs.topology.Self() {
 			continue
 		}
 		if member == nil {
 			return false, fmt.Errorf("%w: %s: %w", errWaitsForNode, id, errChanging)
 		}
 		theirs, err := member.FetchMap(gs.ctx, n.ServerID(), own.Version, lostNodeTimeout)
-		if err != nil {
+		if err != nil && (gs.isAwaited(n) || gs.ctx.Err() != nil) {
 			return false, fmt.Errorf("%w: %s: %w", errWaitsForNode, id, err)
 		}
 		if hasLater(theirs) {
@@ -378,7 +416,8 @@ func (c witnessCopy) askPortion(r witnessRequest) (entries []byte, err error) {
 	return nil, errNotDelivered
 }
 
-// replaceLog takes the witness's snapshot in place of the origin's log.
+// replaceLog takes the witness's snapshot in place of the origin's log. It fails with
+// replica.ErrCompacted if the witness has none with keys.
 func (c witnessCopy) replaceLog() error {
 	snapshot, err := shardgroup.CopySnapshot(func(offset uint64) ([]byte, error) {
 		part, err := c.ask(methodSnapshot, witnessRequest{Store: c.from.store(), Offset: int64(offset)})
@@ -391,9 +430,11 @@ func (c witnessCopy) replaceLog() error {
 		err = replica.ReplaceLog(c.to, snapshot.About, snapshot)
 	}
 	var remote *bus.RemoteError
-	if errors.Is(err, shardgroup.ErrSnapshotChanged) ||
-		errors.As(err, &remote) && remote.Code == codeChanged {
+	switch answered := errors.As(err, &remote); {
+	case errors.Is(err, shardgroup.ErrSnapshotChanged), answered && remote.Code == codeChanged:
 		return nil // the witness has run again meanwhile; the next step begins anew
+	case answered && remote.Code == codeNoEntries:
+		return fmt.Errorf("%w: %w", replica.ErrCompacted, remote)
 	}
 	return err
 }
