@@ -20,8 +20,7 @@ import (
 // off. Afterwards an operator who does what docs/operations.md says gets a cluster without it, in
 // which all slots are served. Then the node comes back, and does no harm.
 func TestAdministrationAndADeath(t *testing.T) {
-	first := uint64(number(t, "SIM_SEED", 0))
-	for seed := first; seed < first+uint64(number(t, "SIM_RUNS", 8)); seed++ {
+	for _, seed := range seeds(t, 8) {
 		rng := rand.New(rand.NewPCG(seed, 11))
 		hosts := 4 + rng.IntN(4)
 		simulate(t, hosts, 1+rng.IntN(hosts/2), func(t *testing.T, c *Cluster) {

@@ -23,10 +23,9 @@ const copiedKeys = 500
 //     not demanded while a member that stays has a vote, and is not well.
 //  3. Whatever was acknowledged stays.
 func TestAdministrationBesideAFault(t *testing.T) {
-	first := uint64(number(t, "SIM_SEED", 0))
 	const usualRuns = 12
-	runs, faults := int(number(t, "SIM_RUNS", usualRuns)), 0
-	for seed := first; seed < first+uint64(runs); seed++ {
+	runs, faults := seeds(t, usualRuns), 0
+	for _, seed := range runs {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 16))
 			entries := []string{"100", "100000"}[rng.IntN(2)] // a copy is a snapshot, or the log
@@ -50,8 +49,8 @@ func TestAdministrationBesideAFault(t *testing.T) {
 			}, "--raft-snapshot-entries", entries, "--raft-trailing-entries", "10")
 		})
 	}
-	if runs >= usualRuns && faults < runs/2 {
-		t.Errorf("only %d of %d runs had a fault", faults, runs)
+	if len(runs) >= usualRuns && faults < len(runs)/2 {
+		t.Errorf("only %d of %d runs had a fault", faults, len(runs))
 	}
 }
 

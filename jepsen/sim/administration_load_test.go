@@ -84,8 +84,7 @@ func (k *keyWriter) write(c *Cluster, every time.Duration, stop <-chan struct{})
 // its nodes are killed now and then, the metadata leader above all. Whatever was acknowledged
 // stays.
 func TestAdministrationLosesNothing(t *testing.T) {
-	first := uint64(number(t, "SIM_SEED", 0))
-	for seed := first; seed < first+uint64(number(t, "SIM_RUNS", 3)); seed++ {
+	for _, seed := range seeds(t, 3) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		hosts := 4 + rng.IntN(4)
 		masters := 1 + rng.IntN(hosts/2)

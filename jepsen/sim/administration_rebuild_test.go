@@ -22,10 +22,9 @@ func TestAdministrationThatARebuildMisses(t *testing.T) { reshapeAndRebuild(t, f
 func TestLossesThatARebuildMisses(t *testing.T) { reshapeAndRebuild(t, true) }
 
 func reshapeAndRebuild(t *testing.T, loses bool) {
-	first := uint64(number(t, "SIM_SEED", 0))
 	const usualRuns = 4
-	runs, losses := number(t, "SIM_RUNS", usualRuns), 0
-	for seed := first; seed < first+uint64(runs); seed++ {
+	runs, losses := seeds(t, usualRuns), 0
+	for _, seed := range runs {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 13))
 			hosts := 3 + rng.IntN(3)
@@ -43,7 +42,7 @@ func reshapeAndRebuild(t *testing.T, loses bool) {
 		})
 	}
 	t.Logf("%d losses", losses)
-	if loses && runs >= usualRuns && losses == 0 {
+	if loses && len(runs) >= usualRuns && losses == 0 {
 		t.Error("no run has lost anything")
 	}
 }

@@ -16,8 +16,7 @@ import (
 // the commands meet members that are half way. No node fails. A group that could lose any one node
 // stays so while it has two members, and whatever was acknowledged stays.
 func TestAdministrationWithSlowCopies(t *testing.T) {
-	first := uint64(number(t, "SIM_SEED", 0))
-	for seed := first; seed < first+uint64(number(t, "SIM_RUNS", 3)); seed++ {
+	for _, seed := range seeds(t, 3) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 15))
 			timeout := []string{"500", "5000"}[rng.IntN(2)]

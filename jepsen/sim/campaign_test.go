@@ -209,4 +209,15 @@ func number(t *testing.T, name string, otherwise float64) float64 {
 	return f
 }
 
+// seeds returns the seeds that a random test plays: SIM_RUNS of them, from SIM_SEED on.
+func seeds(t *testing.T, usualRuns float64) []uint64 {
+	t.Helper()
+	all := make([]uint64, int(number(t, "SIM_RUNS", usualRuns)))
+	first := uint64(number(t, "SIM_SEED", 0))
+	for i := range all {
+		all[i] = first + uint64(i)
+	}
+	return all
+}
+
 func hours(n float64) time.Duration { return time.Duration(n * float64(time.Hour)) }

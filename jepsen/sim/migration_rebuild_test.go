@@ -16,8 +16,7 @@ import (
 // replica rebuilds the metadata group, and takes its own group over. The others return in any
 // order. Only what the former master has acknowledged after the cut may be lost.
 func TestMigrationStepsThatARebuildMisses(t *testing.T) {
-	first := uint64(number(t, "SIM_SEED", 0))
-	for seed := first; seed < first+uint64(number(t, "SIM_RUNS", 4)); seed++ {
+	for _, seed := range seeds(t, 4) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 14))
 			masters := 2 + rng.IntN(2)

@@ -21,8 +21,7 @@ import (
 // config file was put back. Whatever was acknowledged stays, and nobody removes a copy that is
 // wanted.
 func TestAllComeBackWithOldMaps(t *testing.T) {
-	first := uint64(number(t, "SIM_SEED", 0))
-	for seed := first; seed < first+uint64(number(t, "SIM_RUNS", 2)); seed++ {
+	for _, seed := range seeds(t, 2) {
 		rng := rand.New(rand.NewPCG(seed, 13))
 		hosts := 4 + rng.IntN(4)
 		simulate(t, hosts, 1+rng.IntN(hosts/2), func(t *testing.T, c *Cluster) {

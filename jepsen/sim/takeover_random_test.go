@@ -23,10 +23,9 @@ import (
 //     regains its majority without one keeps them all.
 //  3. When all nodes are back the cluster settles, and all members have the same keys.
 func TestRepeatedTakeovers(t *testing.T) {
-	first := uint64(number(t, "SIM_SEED", 0))
 	const usualRuns = 12
-	runs, takeovers := int(number(t, "SIM_RUNS", usualRuns)), 0
-	for seed := first; seed < first+uint64(runs); seed++ {
+	runs, takeovers := seeds(t, usualRuns), 0
+	for _, seed := range runs {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 28))
 			entries := []string{"20", "100000", "100000"}[rng.IntN(3)] // the witness cuts its log, or not
@@ -48,8 +47,8 @@ func TestRepeatedTakeovers(t *testing.T) {
 			}, "--raft-snapshot-entries", entries, "--raft-trailing-entries", "5")
 		})
 	}
-	if runs >= usualRuns && takeovers < 2*runs {
-		t.Errorf("only %d TAKEOVERs in %d runs", takeovers, runs)
+	if len(runs) >= usualRuns && takeovers < 2*len(runs) {
+		t.Errorf("only %d TAKEOVERs in %d runs", takeovers, len(runs))
 	}
 }
 
