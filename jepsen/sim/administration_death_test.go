@@ -42,13 +42,13 @@ func TestAdministrationAndADeath(t *testing.T) {
 			if cut {
 				c.Isolate(victim) // from the spare node, too
 			}
-			o := operator{n: n, home: home, spare: hosts, lost: victim, lostData: onlyCopy}
+			o := operator{n: n, home: home, spare: hosts, lost: victim, lostSlots: onlyCopy}
 			if !Until(3*time.Minute, o.repaired) {
 				t.Errorf("seed %d: %s\n%s", seed, o.why, n.Diary())
 				return
 			}
 			for _, key := range keys {
-				if got := c.Call(c.masterSoon(key), "GET", key); !o.lostData && got.Value.String() != "1" {
+				if got := c.Call(c.masterSoon(key), "GET", key); !o.mayLose(key) && got.Value.String() != "1" {
 					t.Errorf("seed %d: %s is %q %v\n%s", seed, key, got.Value.String(), got.Err, n.Diary())
 				}
 			}
@@ -77,14 +77,16 @@ func TestAdministrationAndADeath(t *testing.T) {
 }
 
 // administrateAroundADeath sends a few commands. Before one of them, or behind the last, a host
-// dies or is cut off. onlyCopy is its hasOnlyCopy at that moment.
-func (n *Nemesis) administrateAroundADeath(rng *rand.Rand) (victim int, cut, onlyCopy bool) {
+// dies or is cut off. onlyCopy is its slotsWithOnlyCopy at that moment.
+func (n *Nemesis) administrateAroundADeath(
+	rng *rand.Rand,
+) (victim int, cut bool, onlyCopy []slotmap.Range) {
 	hosts := len(n.c.hosts)
 	victim, count := rng.IntN(hosts), 1+rng.IntN(6)
 	death, cut, pause := rng.IntN(count+1), rng.IntN(3) == 0, []int{50, 500, 1500}[rng.IntN(3)]
 	for i := range count + 1 {
 		if i == death {
-			onlyCopy = n.c.hasOnlyCopy(victim)
+			onlyCopy = n.c.slotsWithOnlyCopy(victim)
 		}
 		switch {
 		case i == death && cut:
@@ -102,15 +104,17 @@ func (n *Nemesis) administrateAroundADeath(rng *rand.Rand) (victim int, cut, onl
 	return victim, cut, onlyCopy
 }
 
-// hasOnlyCopy reports whether a host is the only voter of a group with slots. A replica that the
-// group gets at about the time of its death may then take over without the keys.
-func (c *Cluster) hasOnlyCopy(host int) bool {
+// slotsWithOnlyCopy returns the slots of the groups whose only voter is a host. A replica that such
+// a group gets at about the time of its death may take over without the keys.
+func (c *Cluster) slotsWithOnlyCopy(host int) (slots []slotmap.Range) {
 	n := c.Node(host)
 	otherVoter := func(m cluster.MemberStatus) bool { return m.Voter && m.Node != n.Self() }
-	return slices.ContainsFunc(n.Groups(), func(g cluster.GroupStatus) bool {
-		return n.Map().Count(g.ID) > 0 && len(g.Members) > 0 &&
-			!slices.ContainsFunc(g.Members, otherVoter)
-	})
+	for _, g := range n.Groups() {
+		if len(g.Members) > 0 && !slices.ContainsFunc(g.Members, otherVoter) {
+			slots = append(slots, n.Map().Ranges(g.ID)...)
+		}
+	}
+	return slots
 }
 
 // anyAtHome makes up a command for the cluster.
@@ -162,8 +166,16 @@ type operator struct {
 	lost  int    // a host that is dead or cut off
 	why   string // it is not right yet
 
-	before   string // why it was not right before
-	lostData bool   // a group has lost its only copy
+	before    string          // why it was not right before
+	lostSlots []slotmap.Range // their group has lost its only copy
+}
+
+// mayLose reports whether a key is in one of the lost slots.
+func (o *operator) mayLose(key string) bool {
+	slot := slotmap.KeySlot([]byte(key))
+	return slices.ContainsFunc(o.lostSlots, func(r slotmap.Range) bool {
+		return r.Start <= slot && slot <= r.End
+	})
 }
 
 // repaired takes one step. It reports whether there was nothing to do.
@@ -235,7 +247,9 @@ func (o *operator) repairGroup(m *slotmap.Map, g *slotmap.Group, contact int) {
 			master = g.Leader
 		}
 		o.do(o.spare, "REPLICATE", string(master))
-		o.lostData = o.lostData || len(living) == 0
+		if len(living) == 0 {
+			o.lostSlots = append(o.lostSlots, m.Ranges(g.ID)...)
+		}
 	}
 }
 
