@@ -642,7 +642,7 @@ func TestEmptyOriginAsksTheMembersAgain(t *testing.T) {
 				started := make(chan error, 1)
 				go func() { started <- c.Start(l.master) }()
 				await(t, "the end of the mark", func() bool {
-					return !c.Node(origin).Map().Node(l.masterID).Failed
+					return !c.Node(origin).Map().Node(l.ids[l.master]).Failed
 				})
 				c.Kill(l.witness)
 				if err := <-started; err != nil {
@@ -707,13 +707,57 @@ func TestEmptyOriginWaitsBesideAWitnessThatHasCutItsLog(t *testing.T) {
 	}
 }
 
+// As before, and a former witness returns, whose old log is whole. One of the two has not read its
+// log when the origin asks. The origin must not copy the old log, and take that for the keys.
+func TestEmptyOriginCopiesNoFormerWitnessWhileItWaits(t *testing.T) {
+	for name, formerStarts := range map[string]bool{"the former": true, "the present": false} {
+		t.Run(name+" witness starts", func(t *testing.T) {
+			bare(t, 8, func(t *testing.T, c *Cluster) {
+				l := newLostOrigins(t, c, 1)
+				former := l.replaceWitness()
+				countSlowly(t, c, l.master, "a", 199)
+				do(t, c, l.master, "WAIT", "1", "5000")
+				c.Kill(l.master, l.witness)
+				l.loseWithoutRoom(l.replica)
+				runs, starts := former, l.witness
+				if formerStarts {
+					runs, starts = starts, runs
+				}
+				back(t, c, runs)
+				c.rebuildMetaIfLost(t, runs)
+				empty := c.allBut(l.master, l.replica, l.witness, former)[0]
+				l.join(empty)
+				c.atNextUse(starts, "witness-"+string(l.group), func() error {
+					time.Sleep(loadingTime) // the store is slow to open
+					return nil
+				})
+				started := make(chan error, 1)
+				go func() { started <- c.Start(starts) }()
+				await(t, "the end of the mark", func() bool {
+					return !c.Node(empty).Map().Node(l.ids[starts]).Failed
+				})
+				beginTakeover(t, c, empty)
+				if err := <-started; err != nil {
+					t.Fatal(err)
+				}
+				if Until(time.Minute, func() bool { return c.Master(0) >= 0 }) {
+					t.Fatal("the group has begun with the former witness's log")
+				}
+				back(t, c, l.replica)
+				await(t, "a master", func() bool { return c.Master(0) >= 0 })
+				awaitValue(t, c, c.Master(0), "a", "200")
+			}, "--raft-snapshot-entries", "20", "--raft-trailing-entries", "5")
+		})
+	}
+}
+
 // lostOrigins is a group with the key a, whose members and origins are lost one by one.
 type lostOrigins struct {
 	t     *testing.T
 	c     *Cluster
 	group slotmap.GroupID
 
-	masterID                 slotmap.NodeID
+	ids                      []slotmap.NodeID // by host
 	master, replica, witness int
 	origin                   int // of the last TAKEOVER
 }
@@ -727,7 +771,10 @@ func newLostOrigins(t *testing.T, c *Cluster, n int) *lostOrigins {
 	countSlowly(t, c, l.master, "a", n)
 	do(t, c, l.master, "WAIT", "1", "5000")
 	await(t, "a witness with the write", func() bool { return c.witnessHasAll(l.master) })
-	l.group, l.masterID = groupOf(c, l.master), c.Node(l.master).Self()
+	for h := range c.hosts {
+		l.ids = append(l.ids, c.Node(h).Self())
+	}
+	l.group = groupOf(c, l.master)
 	l.witness = c.witnessOf(l.master, l.group)
 	return l
 }
@@ -757,6 +804,20 @@ func loseOrigins(t *testing.T, c *Cluster, n int) *lostOrigins {
 	c.Net.HealAll()
 	c.hosts[l.witness].disk.SetFault(nil)
 	return l
+}
+
+// replaceWitness kills the witness, and returns its host when the group has removed it.
+func (l *lostOrigins) replaceWitness() (former int) {
+	former = l.witness
+	l.c.Kill(former)
+	if !Until(2*time.Minute, func() bool {
+		g := l.c.Node(l.master).Map().Group(l.group)
+		l.witness = slices.Index(l.ids, g.Witness)
+		return l.witness >= 0 && l.witness != former && len(g.Former) == 0
+	}) {
+		l.t.Fatal("the witness is not replaced")
+	}
+	return former
 }
 
 // loseWithoutRoom sends TAKEOVER to a member, and kills it while it waits for room on its own disk.

@@ -49,6 +49,8 @@ import (
 //     that has been cut. If the origin has nothing of its own either, the group would begin without
 //     keys, and returning members would delete theirs. So it waits until one of them is back
 //     (yieldIfBlank), or the witness is stopped. It does not for a witness on its own node.
+//     Meanwhile it copies nothing: the old log of a former witness would end the wait. So if it has
+//     to ask several witnesses, it probes all of them first.
 //
 // An origin whose newest store is empty may follow another origin, which was lost before it had its
 // copy. It asks the listed nodes for the generations of their witnesses. If one is later than all
@@ -108,6 +110,7 @@ type witnessRequest struct {
 type witnessCopies struct {
 	gs     *groups
 	m      *slotmap.Map
+	empty  bool         // all of the origin's stores were blank when the attempt began
 	failed []failedCopy // given up if the attempt succeeds
 }
 
@@ -142,6 +145,7 @@ func (cs *witnessCopies) logGivenUp(group slotmap.GroupID) {
 func (cs *witnessCopies) addWitnessedStore(older []memberKey) ([]memberKey, error) {
 	gs, m := cs.gs, cs.m
 	lacked, err := gs.firstLackedGeneration(older)
+	cs.empty = lacked == 0
 	newestIsBlank := slices.ContainsFunc(older, func(s memberKey) bool {
 		return s.generation >= lacked
 	})
@@ -269,18 +273,41 @@ func (cs *witnessCopies) copyFromWitness(
 	if n := m.Node(awaited); n != nil && !slices.Contains(witnesses, n) {
 		witnesses = append(witnesses, n)
 	}
+	var copies []witnessCopy
 	for _, n := range witnesses {
 		needed := n == longest || n.ID == awaited || slices.Contains(listed, n.ID)
-		switch err := (witnessCopy{gs, n, key, old, needed, replacesKeys}).run(); {
-		case gs.ctx.Err() != nil:
-		case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
-			errors.Is(err, replica.ErrCommitted), errors.Is(err, shardgroup.ErrBeganEmpty):
-			cs.failed = append(cs.failed, failedCopy{n.ID, err})
-		case err != nil:
-			return fmt.Errorf("copying from the witness: %w", err)
+		copies = append(copies, witnessCopy{gs, n, key, old, needed, replacesKeys})
+	}
+	if cs.empty && last.Index == 0 { // see step 7 above
+		if len(copies) > 1 {
+			copies, err = cs.each(copies, witnessCopy.probe)
+		}
+		if err != nil || cs.checkNoLogDeleted() != nil {
+			return err
 		}
 	}
-	return gs.ctx.Err() // if this node is stopping, the lack of answers proves nothing
+	_, err = cs.each(copies, witnessCopy.run)
+	return err
+}
+
+// each calls do for each copy, and returns those for which it succeeds. It records the others as
+// failed if their witnesses cannot help. Any other error ends it.
+func (cs *witnessCopies) each(
+	copies []witnessCopy, do func(witnessCopy) error,
+) (succeeded []witnessCopy, _ error) {
+	for _, c := range copies {
+		switch err := do(c); {
+		case cs.gs.ctx.Err() != nil:
+		case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
+			errors.Is(err, replica.ErrCommitted), errors.Is(err, shardgroup.ErrBeganEmpty):
+			cs.failed = append(cs.failed, failedCopy{c.node.ID, err})
+		case err != nil:
+			return nil, fmt.Errorf("copying from the witness: %w", err)
+		default:
+			succeeded = append(succeeded, c)
+		}
+	}
+	return succeeded, cs.gs.ctx.Err() // if this node is stopping, the lack of answers proves nothing
 }
 
 // findWitnesses returns the nodes whose witness may have entries after last: the one with the
@@ -383,6 +410,15 @@ func (c witnessCopy) run() error {
 	return err
 }
 
+// probe fails if a copy into a blank store could not begin. It stores nothing.
+func (c witnessCopy) probe() error {
+	_, err := c.ask(methodEntries, witnessRequest{Store: c.from.store()})
+	if remote := new(bus.RemoteError); errors.As(err, &remote) && remote.Code == codeCompacted {
+		_, err = c.askSnapshotPart(0)
+	}
+	return err
+}
+
 // step copies the entries after last, or prepares for that. It reports whether another step is due.
 func (c witnessCopy) step(last replica.Entry) (more bool, err error) {
 	r := witnessRequest{Store: c.from.store(), Term: last.Term, Index: last.Index}
@@ -416,11 +452,20 @@ func (c witnessCopy) askPortion(r witnessRequest) (entries []byte, err error) {
 	return nil, errNotDelivered
 }
 
-// replaceLog takes the witness's snapshot in place of the origin's log. It fails with
-// replica.ErrCompacted if the witness has none with keys.
+// askSnapshotPart asks for a part of the witness's snapshot. It fails with replica.ErrCompacted if
+// the witness has none with keys.
+func (c witnessCopy) askSnapshotPart(offset uint64) ([]byte, error) {
+	part, err := c.ask(methodSnapshot, witnessRequest{Store: c.from.store(), Offset: int64(offset)})
+	if remote := new(bus.RemoteError); errors.As(err, &remote) && remote.Code == codeNoEntries {
+		return nil, fmt.Errorf("%w: %w", replica.ErrCompacted, remote)
+	}
+	return part, err
+}
+
+// replaceLog takes the witness's snapshot in place of the origin's log.
 func (c witnessCopy) replaceLog() error {
 	snapshot, err := shardgroup.CopySnapshot(func(offset uint64) ([]byte, error) {
-		part, err := c.ask(methodSnapshot, witnessRequest{Store: c.from.store(), Offset: int64(offset)})
+		part, err := c.askSnapshotPart(offset)
 		if err == nil && c.gs.diskRoom() < int64(len(part)) {
 			return nil, syscall.ENOSPC
 		}
@@ -430,11 +475,9 @@ func (c witnessCopy) replaceLog() error {
 		err = replica.ReplaceLog(c.to, snapshot.About, snapshot)
 	}
 	var remote *bus.RemoteError
-	switch answered := errors.As(err, &remote); {
-	case errors.Is(err, shardgroup.ErrSnapshotChanged), answered && remote.Code == codeChanged:
+	if errors.Is(err, shardgroup.ErrSnapshotChanged) ||
+		errors.As(err, &remote) && remote.Code == codeChanged {
 		return nil // the witness has run again meanwhile; the next step begins anew
-	case answered && remote.Code == codeNoEntries:
-		return fmt.Errorf("%w: %w", replica.ErrCompacted, remote)
 	}
 	return err
 }
