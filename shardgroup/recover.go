@@ -246,11 +246,13 @@ func (g *Group) NotSuperseded(ctx context.Context, later *slotmap.Group) *slotma
 	return found.Load()
 }
 
-// HasLog asks a node whether it has any entry of a group, of this or an older generation. That is
-// not known if the node is silent, or has not opened that member yet.
-func HasLog(ctx context.Context, b *bus.Bus, n *slotmap.Node, g *slotmap.Group) (has, known bool) {
+// HasMore asks a node whether its log of a group, of this or an older generation, goes beyond own.
+// That is not known if the node is silent, or has not opened that member yet.
+func HasMore(
+	ctx context.Context, b *bus.Bus, n *slotmap.Node, g *slotmap.Group, own Position,
+) (has, known bool) {
 	end := askLogEnd(ctx, b, n.ServerID(), methodOf(g.ID, g.Generation, "last", false), withGeneration)
-	return end.last.entry.Index > 0, end.state == endKnown
+	return own.before(end.last), end.state == endKnown
 }
 
 // logEnd is what a node has said about where the log of one of its members ends.

@@ -635,19 +635,9 @@ func TestEmptyOriginAsksTheMembersAgain(t *testing.T) {
 			bare(t, 8, func(t *testing.T, c *Cluster) {
 				l := loseOrigins(t, c, 0)
 				origin := l.beginWithEmptyOrigin()
-				c.atNextUse(l.master, "group-"+string(l.group), func() error {
-					time.Sleep(loading) // the store is slow to open
-					return nil
-				})
-				started := make(chan error, 1)
-				go func() { started <- c.Start(l.master) }()
-				await(t, "the end of the mark", func() bool {
-					return !c.Node(origin).Map().Node(l.ids[l.master]).Failed
-				})
+				started := l.startSlowly(l.master, "group-", loading, origin)
 				c.Kill(l.witness)
-				if err := <-started; err != nil {
-					t.Fatal(err)
-				}
+				started()
 				await(t, "a master", func() bool { return c.Master(0) >= 0 })
 				awaitValue(t, c, c.Master(0), "a", "1")
 			})
@@ -713,12 +703,7 @@ func TestEmptyOriginCopiesNoFormerWitnessWhileItWaits(t *testing.T) {
 	for name, formerStarts := range map[string]bool{"the former": true, "the present": false} {
 		t.Run(name+" witness starts", func(t *testing.T) {
 			bare(t, 8, func(t *testing.T, c *Cluster) {
-				l := newLostOrigins(t, c, 1)
-				former := l.replaceWitness()
-				countSlowly(t, c, l.master, "a", 199)
-				do(t, c, l.master, "WAIT", "1", "5000")
-				c.Kill(l.master, l.witness)
-				l.loseWithoutRoom(l.replica)
+				l, former := loseOriginAfterTwoWitnesses(t, c)
 				runs, starts := former, l.witness
 				if formerStarts {
 					runs, starts = starts, runs
@@ -727,19 +712,9 @@ func TestEmptyOriginCopiesNoFormerWitnessWhileItWaits(t *testing.T) {
 				c.rebuildMetaIfLost(t, runs)
 				empty := c.allBut(l.master, l.replica, l.witness, former)[0]
 				l.join(empty)
-				c.atNextUse(starts, "witness-"+string(l.group), func() error {
-					time.Sleep(loadingTime) // the store is slow to open
-					return nil
-				})
-				started := make(chan error, 1)
-				go func() { started <- c.Start(starts) }()
-				await(t, "the end of the mark", func() bool {
-					return !c.Node(empty).Map().Node(l.ids[starts]).Failed
-				})
+				started := l.startSlowly(starts, "witness-", loadingTime, empty)
 				beginTakeover(t, c, empty)
-				if err := <-started; err != nil {
-					t.Fatal(err)
-				}
+				started()
 				if Until(time.Minute, func() bool { return c.Master(0) >= 0 }) {
 					t.Fatal("the group has begun with the former witness's log")
 				}
@@ -749,6 +724,25 @@ func TestEmptyOriginCopiesNoFormerWitnessWhileItWaits(t *testing.T) {
 			}, "--raft-snapshot-entries", "20", "--raft-trailing-entries", "5")
 		})
 	}
+}
+
+// As before, but the operator stops the witness while the replica loads its keys. The origin copies
+// the former witness's log then. It still has to wait for the replica, which has more.
+func TestEmptyOriginAsksTheMembersAfterACopy(t *testing.T) {
+	bare(t, 8, func(t *testing.T, c *Cluster) {
+		l, former := loseOriginAfterTwoWitnesses(t, c)
+		back(t, c, former, l.witness)
+		c.rebuildMetaIfLost(t, former)
+		empty := c.allBut(l.master, l.replica, l.witness, former)[0]
+		l.join(empty)
+		beginTakeover(t, c, empty)
+		started := l.startSlowly(l.replica, "group-", loadingTime, empty)
+		c.Kill(l.witness)
+		started()
+		c.rebuildMetaIfLost(t, former)
+		await(t, "a master", func() bool { return c.Master(0) >= 0 })
+		awaitValue(t, c, c.Master(0), "a", "200")
+	}, "--raft-snapshot-entries", "20", "--raft-trailing-entries", "5")
 }
 
 // lostOrigins is a group with the key a, whose members and origins are lost one by one.
@@ -804,6 +798,39 @@ func loseOrigins(t *testing.T, c *Cluster, n int) *lostOrigins {
 	c.Net.HealAll()
 	c.hosts[l.witness].disk.SetFault(nil)
 	return l
+}
+
+// loseOriginAfterTwoWitnesses leaves a former witness with a whole log in which a is 1, and one
+// that has cut its log when a is 200. All of the group's nodes are down, the replica as its origin.
+func loseOriginAfterTwoWitnesses(t *testing.T, c *Cluster) (l *lostOrigins, former int) {
+	l = newLostOrigins(t, c, 1)
+	former = l.replaceWitness()
+	countSlowly(t, c, l.master, "a", 199)
+	do(t, c, l.master, "WAIT", "1", "5000")
+	c.Kill(l.master, l.witness)
+	l.loseWithoutRoom(l.replica)
+	return l, former
+}
+
+// startSlowly starts a host whose store of the group, with this prefix, takes long to open. It
+// returns when the origin no longer has it marked as failed; wait returns when the start has ended.
+func (l *lostOrigins) startSlowly(
+	host int, prefix string, opening time.Duration, origin int,
+) (wait func()) {
+	l.c.atNextUse(host, prefix+string(l.group), func() error {
+		time.Sleep(opening)
+		return nil
+	})
+	started := make(chan error, 1)
+	go func() { started <- l.c.Start(host) }()
+	await(l.t, "the end of the mark", func() bool {
+		return !l.c.Node(origin).Map().Node(l.ids[host]).Failed
+	})
+	return func() {
+		if err := <-started; err != nil {
+			l.t.Fatal(err)
+		}
+	}
 }
 
 // replaceWitness kills the witness, and returns its host when the group has removed it.

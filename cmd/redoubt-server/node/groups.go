@@ -130,6 +130,7 @@ type groups struct {
 	absent        []memberKey        // stored members of groups that the map did not have at the start
 	undeleted     []memberKey        // removed members whose stores wait for space to be deleted
 	mayBegin      memberKey          // the generation that may begin here: no other log is longer
+	wasEmpty      memberKey          // the generation whose origin this node became with no keys
 	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a node
 	closing       bool
 	lacksSpace    bool       // something could not be started or written since the disk is full
@@ -493,7 +494,7 @@ func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err er
 			gs.log.Error("a group waits for space on the disk", "group", s.group, "error", err)
 		}
 		return true, nil
-	case errors.Is(err, errWaitsForNode):
+	case errors.Is(err, errWaitsForNode), errors.Is(err, errWaitsForKeys):
 		gs.warnOfWait(s.group, err)
 	case errors.Is(err, errTakeoverMissed): // see resumeOlder
 	case errors.Is(err, errPassesOrigin): // passOrigin logs that
@@ -618,7 +619,7 @@ func (gs *groups) retryDeletions(m *slotmap.Map) {
 		if roleOf(m, gs.identity.record().Node, s.group) == s.role {
 			return true
 		}
-		return gs.saveMapLocked() == nil && gs.deleteStore(s) == nil
+		return gs.saveMapLocked() == nil && gs.deleteStore(s) == nil // waits for room for the map too
 	})
 }
 

@@ -41,8 +41,8 @@ import (
 // are waited for. So is a node that is still loading its keys, or has not seen the change yet and
 // could still be elected. If the member with the longest log is lost after all, only the closed
 // witness may have its last writes, and the next origin copies them from there
-// (takeover_witness.go). That copy may take long, and a lost member may return meanwhile. So an
-// origin that is still empty after it asks the members a last time (yieldIfBlank).
+// (takeover_witness.go). An origin that has nothing of its own takes more care
+// (takeover_empty.go).
 //
 // A rebuilt metadata group may have missed the change. A node that runs no member of the new
 // generation yet then goes back to the one that it has closed (resumeOlder). One that does waits,
@@ -591,19 +591,24 @@ func (gs *groups) fillNewGeneration(
 	if err != nil {
 		return err
 	}
-	copies := &witnessCopies{gs: gs, m: m}
+	attempt := &rebuildAttempt{gs: gs, m: m}
 	if unfinished {
-		if older, err = copies.addWitnessedStore(older); err != nil {
+		older, err = attempt.addWitnessedStore(older)
+		if attempt.empty {
+			gs.wasEmpty = s
+		}
+		if err != nil {
 			return err
 		}
 	}
-	old, _, err := gs.latestStore(older, func(o memberKey, store *persistence.GroupStore) error {
+	extend := func(o memberKey, store *persistence.GroupStore) error {
 		if !unfinished {
 			return nil
 		}
 		const replacesKeys = false // the command has checked that (Group.AskCanCopy)
-		return copies.copyFromWitness(o, store, older, replacesKeys)
-	})
+		return attempt.copyFromWitness(o, store, older, replacesKeys)
+	}
+	old, generation, err := gs.latestStore(older, extend)
 	if err != nil {
 		return err
 	}
@@ -611,10 +616,12 @@ func (gs *groups) fillNewGeneration(
 		if superseded, err := gs.isSuperseded(m.Group(s.group)); superseded || err != nil {
 			return errors.Join(err, old.Close())
 		}
-		if err := gs.yieldIfBlank(m.Group(s.group), old, copies); err != nil {
-			return errors.Join(err, old.Close())
+		if gs.wasEmpty == s {
+			if err := attempt.checkEmptyOrigin(m.Group(s.group), old, generation); err != nil {
+				return errors.Join(err, old.Close())
+			}
 		}
-		copies.logGivenUp(s.group)
+		attempt.logGivenUp(s.group)
 	}
 	err = shardgroup.Recover(old, fresh, gs.serverID(s), s.group, m, gs.table, gs.log)
 	if err := errors.Join(err, old.Close()); err != nil {
@@ -626,63 +633,6 @@ func (gs *groups) fillNewGeneration(
 		}
 	}
 	return nil
-}
-
-// errPassesOrigin is returned while an empty origin leaves its group to another member.
-var errPassesOrigin = errors.New("another member has more of the group's log")
-
-// yieldIfBlank fails if a group is about to be rebuilt from a blank store, and another member may
-// have keys, or a witness shows that the group had some. It leaves the group to a member that has
-// any. The caller holds mu.
-func (gs *groups) yieldIfBlank(
-	group *slotmap.Group, old *persistence.GroupStore, copies *witnessCopies,
-) error {
-	if blank, err := replica.IsBlank(old); err != nil || !blank {
-		return err
-	}
-	to, err := gs.memberWithLog(group)
-	if to == "" {
-		return cmp.Or(err, copies.checkNoLogDeleted())
-	}
-	if gs.asking.start() {
-		gs.background(func() {
-			defer gs.asking.finish()
-			gs.passOrigin(group, to)
-		})
-	}
-	return errPassesOrigin
-}
-
-// memberWithLog returns another member that has any of the group's log. If there is none, it fails
-// if one has to be waited for. It asks those that are marked as failed too: they may be back.
-func (gs *groups) memberWithLog(group *slotmap.Group) (slotmap.NodeID, error) {
-	has, mayHave := make([]bool, len(group.Members)), make([]bool, len(group.Members))
-	var wg sync.WaitGroup
-	for i, id := range group.Members {
-		n := gs.topology.Map().Node(id)
-		if n == nil || id == gs.topology.Self() {
-			continue
-		}
-		wg.Go(func() {
-			var known bool
-			if has[i], known = shardgroup.HasLog(gs.ctx, gs.bus, n, group); !known {
-				key := memberKey{group.ID, roleData, group.Generation}
-				unopened, silent := gs.askWhoStores([]*slotmap.Node{n}, key)
-				mayHave[i] = len(unopened) > 0 || len(silent) > 0 && gs.isAwaited(n)
-			}
-		})
-	}
-	wg.Wait()
-	if i := slices.Index(has, true); i >= 0 {
-		return group.Members[i], nil
-	}
-	if i := slices.Index(mayHave, true); i >= 0 {
-		return "", fmt.Errorf("%w: %s", errWaitsForNode, group.Members[i])
-	}
-	if gs.ctx.Err() != nil { // this node is stopping, so the lack of answers proves nothing
-		return "", errWaitsForNode
-	}
-	return "", nil
 }
 
 // latestStore opens the store of the newest of these generations that is not blank, or of the

@@ -45,12 +45,6 @@ import (
 //     those writes would count for more than the older stores that have them. So in the end the
 //     origin asks the listed nodes for their maps, and does not begin if one has a later
 //     generation.
-//  7. The command asks only running witnesses, so after a lost origin it is not refused for a log
-//     that has been cut. If the origin has nothing of its own either, the group would begin without
-//     keys, and returning members would delete theirs. So it waits until one of them is back
-//     (yieldIfBlank), or the witness is stopped. It does not for a witness on its own node.
-//     Meanwhile it copies nothing: the old log of a former witness would end the wait. So if it has
-//     to ask several witnesses, it probes all of them first.
 //
 // An origin whose newest store is empty may follow another origin, which was lost before it had its
 // copy. It asks the listed nodes for the generations of their witnesses. If one is later than all
@@ -106,8 +100,8 @@ type witnessRequest struct {
 	Offset int64 `json:"offset,omitempty"`
 }
 
-// witnessCopies makes the copies of one attempt to rebuild a group. Its user holds mu.
-type witnessCopies struct {
+// rebuildAttempt is one attempt of an origin to get what the witnesses have. Its user holds mu.
+type rebuildAttempt struct {
 	gs     *groups
 	m      *slotmap.Map
 	empty  bool         // all of the origin's stores were blank when the attempt began
@@ -120,21 +114,10 @@ type failedCopy struct {
 	err  error
 }
 
-// checkNoLogDeleted fails if the witness of another node has deleted entries that the origin lacks.
-func (cs *witnessCopies) checkNoLogDeleted() error {
-	for _, f := range cs.failed {
-		if errors.Is(f.err, replica.ErrCompacted) && f.node != cs.gs.topology.Self() {
-			return fmt.Errorf("%w: witness %s has deleted the log, and this node has no keys: "+
-				"start a node that has them. To give them up, stop the witness", errWaitsForNode, f.node)
-		}
-	}
-	return nil
-}
-
 // logGivenUp reports the failed copies, when the group is rebuilt without them.
-func (cs *witnessCopies) logGivenUp(group slotmap.GroupID) {
-	for _, f := range cs.failed {
-		cs.gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", group,
+func (a *rebuildAttempt) logGivenUp(group slotmap.GroupID) {
+	for _, f := range a.failed {
+		a.gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", group,
 			"node", f.node, "error", f.err)
 	}
 }
@@ -142,10 +125,10 @@ func (cs *witnessCopies) logGivenUp(group slotmap.GroupID) {
 // addWitnessedStore returns the origin's older stores. If the newest is blank, it first copies from
 // the latest witness that has anything of a later generation than the origin has, into a store that
 // it adds if need be.
-func (cs *witnessCopies) addWitnessedStore(older []memberKey) ([]memberKey, error) {
-	gs, m := cs.gs, cs.m
+func (a *rebuildAttempt) addWitnessedStore(older []memberKey) ([]memberKey, error) {
+	gs, m := a.gs, a.m
 	lacked, err := gs.firstLackedGeneration(older)
-	cs.empty = lacked == 0
+	a.empty = lacked == 0
 	newestIsBlank := slices.ContainsFunc(older, func(s memberKey) bool {
 		return s.generation >= lacked
 	})
@@ -161,7 +144,7 @@ func (cs *witnessCopies) addWitnessedStore(older []memberKey) ([]memberKey, erro
 			older, gs.older[s] = append(older, s), true
 		}
 		replacesKeys := lacked > 0
-		return cs.copyFromWitness(s, store, []memberKey{s}, replacesKeys)
+		return a.copyFromWitness(s, store, []memberKey{s}, replacesKeys)
 	}
 	store, _, err := gs.latestStore(witnessed, fill)
 	if err != nil {
@@ -244,10 +227,10 @@ func (gs *groups) serveWitnessed(_ context.Context, _ bus.Identity, id []byte) (
 // copyFromWitness adds to the store of the closed member s what a witness of its generation has
 // beyond it. older lists all of the origin's stores, the newest first. For replacesKeys see
 // witnessCopy.
-func (cs *witnessCopies) copyFromWitness(
+func (a *rebuildAttempt) copyFromWitness(
 	s memberKey, old *persistence.GroupStore, older []memberKey, replacesKeys bool,
 ) error {
-	gs, m := cs.gs, cs.m
+	gs, m := a.gs, a.m
 	last, err := replica.LastOf(old)
 	if err != nil {
 		return err
@@ -278,36 +261,36 @@ func (cs *witnessCopies) copyFromWitness(
 		needed := n == longest || n.ID == awaited || slices.Contains(listed, n.ID)
 		copies = append(copies, witnessCopy{gs, n, key, old, needed, replacesKeys})
 	}
-	if cs.empty && last.Index == 0 { // see step 7 above
+	if a.empty && last.Index == 0 { // takeover_empty.go
 		if len(copies) > 1 {
-			copies, err = cs.each(copies, witnessCopy.probe)
+			copies, err = a.each(copies, witnessCopy.probe)
 		}
-		if err != nil || cs.checkNoLogDeleted() != nil {
+		if err != nil || a.checkWitnessesKeptLog() != nil {
 			return err
 		}
 	}
-	_, err = cs.each(copies, witnessCopy.run)
+	_, err = a.each(copies, witnessCopy.run)
 	return err
 }
 
 // each calls do for each copy, and returns those for which it succeeds. It records the others as
 // failed if their witnesses cannot help. Any other error ends it.
-func (cs *witnessCopies) each(
+func (a *rebuildAttempt) each(
 	copies []witnessCopy, do func(witnessCopy) error,
 ) (succeeded []witnessCopy, _ error) {
 	for _, c := range copies {
 		switch err := do(c); {
-		case cs.gs.ctx.Err() != nil:
+		case a.gs.ctx.Err() != nil:
 		case errors.Is(err, errNotDelivered), errors.Is(err, replica.ErrCompacted),
 			errors.Is(err, replica.ErrCommitted), errors.Is(err, shardgroup.ErrBeganEmpty):
-			cs.failed = append(cs.failed, failedCopy{c.node.ID, err})
+			a.failed = append(a.failed, failedCopy{c.node.ID, err})
 		case err != nil:
 			return nil, fmt.Errorf("copying from the witness: %w", err)
 		default:
 			succeeded = append(succeeded, c)
 		}
 	}
-	return succeeded, cs.gs.ctx.Err() // if this node is stopping, the lack of answers proves nothing
+	return succeeded, a.gs.ctx.Err() // if this node is stopping, the lack of answers proves nothing
 }
 
 // findWitnesses returns the nodes whose witness may have entries after last: the one with the
@@ -370,11 +353,15 @@ func (gs *groups) isSuperseded(g *slotmap.Group) (bool, error) {
 
 // warnOfWait logs why the origin waits, once in waitWarningInterval. The caller holds mu.
 func (gs *groups) warnOfWait(group slotmap.GroupID, err error) {
-	if time.Since(gs.warnedOfWait) >= waitWarningInterval {
-		gs.warnedOfWait = time.Now()
-		gs.log.Warn("TAKEOVER waits. If that node is lost, stop it: then it is marked as failed",
-			"group", group, "error", err)
+	if time.Since(gs.warnedOfWait) < waitWarningInterval {
+		return
 	}
+	gs.warnedOfWait = time.Now()
+	text := "TAKEOVER waits. If that node is lost, stop it: then it is marked as failed"
+	if errors.Is(err, errWaitsForKeys) {
+		text = "TAKEOVER waits for a member with the keys: start one. Stopping that node gives them up"
+	}
+	gs.log.Warn(text, "group", group, "error", err)
 }
 
 // isAwaited reports whether another node is still in the map, and not marked as failed.
