@@ -71,6 +71,23 @@ func (m *Member) Latest() (latest, committed *slotmap.Map) {
 	return latest, committed
 }
 
+// MapAt returns the map to which this member's log gives a version, committed or not. It is nil if
+// the log ends before that, or a later one has been applied.
+func (m *Member) MapAt(version uint64) *slotmap.Map {
+	now, index := m.machine.state()
+	m.replica.HasAfter(index, func(data []byte) bool {
+		if now != nil && now.Version >= version {
+			return true
+		}
+		now = mapAfter(now, data)
+		return false
+	})
+	if now == nil || now.Version != version {
+		return nil
+	}
+	return now
+}
+
 // StoredMap returns the newest map that a closed member knows to be committed; nil if it has none.
 func StoredMap(store *persistence.GroupStore) (*slotmap.Map, error) {
 	version := markedVersion(store.Marks)

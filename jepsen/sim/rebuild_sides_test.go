@@ -408,6 +408,48 @@ func TestRebuildKeepsWhatWasAcknowledged(t *testing.T) {
 	}
 }
 
+// The same former leader gets a newer map from another node, but not the log, before all others are
+// lost. The rebuild goes by that map: its changes were acknowledged, and a node that has joined by
+// them must not take itself for forgotten.
+func TestRebuildFromALogThatWasOverruled(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		if err := c.addSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		former, added := metaLeader(c), 5
+		others := c.allBut(former, added)
+		sees(t, c, former, "deleted", c.allBut(added)...)
+		c.Isolate(former)
+		first := int(c.firstSlot(former))
+		for i := range 50 {
+			go c.Call(former, "CLUSTER", "DELSLOTS", strconv.Itoa(first+i))
+		}
+		sees(t, c, others[0], "acknowledged", others...)
+		do(t, c, others[0], "ACL", "DELUSER", "deleted")
+		slot := c.firstSlot(others[0])
+		meet(t, c, added, others[0])
+		together(t, c, 6, c.allBut(former)...)
+		do(t, c, others[0], "CLUSTER", "DELSLOTS", strconv.Itoa(int(slot)))
+		do(t, c, added, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+		do(t, c, added, "SET", keyOf(slot), "kept")
+		follower := others[slices.IndexFunc(others, func(h int) bool { return !c.leadsMeta(h) })]
+		c.Net.HealBoth(c.Name(former), c.Name(follower))
+		await(t, "the former leader has the map", func() bool {
+			return c.Node(former).Map().Version == c.Node(added).Map().Version
+		})
+		c.Kill(c.allBut(former)...)
+		c.Net.HealAll()
+		c.rebuildMeta(t, former)
+		if c.Call(former, "AUTH", "deleted", "x").Err == nil {
+			t.Error("a deleted user logs in again")
+		}
+		back(t, c, c.allBut(former)...)
+		sees(t, c, former, "later", c.allBut()...)
+		together(t, c, 6, c.allBut()...)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
 // The same former leader begins the group anew, and the others were only out of reach. Meanwhile a
 // node has joined them, in a map with a version that the former leader had given to one that never
 // counted. The node is not taken for one that was forgotten, and keeps its keys.

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -24,8 +25,10 @@ import (
 // Raft's election rule: it has every committed entry that has survived. The new group starts with
 // this node as its only voter, and with the map after that log's last entry, committed or not; but
 // the slots and FORGET follow the newest map known to be committed. Versions of maps cannot
-// rank the logs, since a former leader may have many changes that were never committed. The first
-// map is newer than any that the old group can make (slotmap/rebuild.go).
+// rank the logs, since a former leader may have many changes that were never committed. A node may
+// also have a committed map without its entries. If the chosen log does not lead through that map,
+// the group starts with the map instead. The first map is newer than any that the old group can
+// make (slotmap/rebuild.go).
 //
 // A node that does not answer in time counts as lost, so all are asked only for their
 // positions. The two maps may take a replay of the log, and have megabytes. They are fetched
@@ -66,6 +69,10 @@ type metaState struct {
 	Version   uint64          `json:"version"` // of the newest map that it knows to be committed
 	Committed json.RawMessage `json:"committed,omitempty"`
 
+	// Hash is hashMap of the map to which its log gives the version that was asked for. It is empty
+	// if that map is known to be committed, and from older builds.
+	Hash string `json:"hash,omitempty"`
+
 	asked *slotmap.Node // the node that askMetaState called; nil in this node's own state
 }
 
@@ -101,7 +108,7 @@ var (
 // expect both maps, and answer with both.
 type stateRequest struct {
 	Scope   stateScope `json:"scope"`
-	Version uint64     `json:"version,omitempty"` // of the asker's map, for newerMap and forStart
+	Version uint64     `json:"version,omitempty"` // of the asker's map, if the scope needs it
 	// Libraries is hashLibraries of that map, for forStart. Older builds leave it out.
 	Libraries string `json:"libraries,omitempty"`
 	// The asker's group, and its generation in that map, for forStart. Older builds ignore them.
@@ -122,6 +129,7 @@ const (
 	bothMaps      stateScope = ""
 	latestOnly    stateScope = "latest"    // Map
 	committedOnly stateScope = "committed" // Committed
+	hashOnly      stateScope = "hash"      // Hash, for the version of the asker's map
 )
 
 func (r stateRequest) encode() []byte {
@@ -161,10 +169,14 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 		return nil, errNoMeta
 	}
 	latest, committed := ms.mapsFor(r.Scope, member)
+	var hash string
+	if r.Scope == hashOnly && r.Version > member.MaxAppliedVersion() {
+		hash = hashMap(member.MapAt(r.Version))
+	}
 	// The position is read after the maps, so that it shows if the log has changed under them.
 	l := &metaState{Self: ms.identity.record().serverID(), Leader: member.Leader(),
-		Group: member.Group(), Version: committed.Version}
-	if r.Scope == positionOnly {
+		Group: member.Group(), Version: committed.Version, Hash: hash}
+	if r.Scope == positionOnly || r.Scope == hashOnly {
 		l.Version = max(l.Version, member.MaxAppliedVersion()) // what a replay would find
 	}
 	last := member.Replica().Last()
@@ -178,6 +190,15 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 		l.Committed, err2 = committed.MarshalJSON()
 	}
 	return l, errors.Join(err, err2)
+}
+
+// hashMap lets another node tell whether it has the same map. It is empty for nil.
+func hashMap(m *slotmap.Map) string {
+	if m == nil {
+		return ""
+	}
+	raw, _ := m.MarshalJSON() // strings and numbers cannot fail
+	return fmt.Sprintf("%x", sha256.Sum256(raw))
 }
 
 // mapsFor returns the map after this node's whole log, nil if the scope does not ask for it, and
@@ -241,13 +262,13 @@ func (ms *membership) newestMaps(
 	if err != nil {
 		return nil, nil, err
 	}
-	if last, err = ms.askAgain(ctx, last, latestOnly); err != nil {
+	if last, err = ms.askAgain(ctx, last, stateRequest{Scope: latestOnly}); err != nil {
 		return nil, nil, err
 	}
 	if last.Version >= newest.Version { // it may know more than in its first answer
 		newest = last
 	}
-	if newest, err = ms.askAgain(ctx, newest, committedOnly); err != nil {
+	if newest, err = ms.askAgain(ctx, newest, stateRequest{Scope: committedOnly}); err != nil {
 		return nil, nil, err
 	}
 	m, err = slotmap.Decode(last.Map)
@@ -255,17 +276,24 @@ func (ms *membership) newestMaps(
 	if err := errors.Join(err, err2); err != nil {
 		return nil, nil, fmt.Errorf("ERR the newest map: %w", err)
 	}
-	if m.Version < committed.Version { // no surviving log reaches the committed map
-		m = committed
+	if m.Version <= committed.Version { // no surviving log goes beyond the committed map
+		return committed, committed, nil
+	}
+	last, err = ms.askAgain(ctx, last, stateRequest{Scope: hashOnly, Version: committed.Version})
+	if err != nil {
+		return nil, nil, err
+	}
+	if last.Hash != "" && last.Hash != hashMap(committed) { // the group has committed other entries
+		return committed, committed, nil
 	}
 	return m, committed, nil
 }
 
 // askAgain asks the node that gave an answer for a map. It fails if that answer holds no longer.
 func (ms *membership) askAgain(
-	ctx context.Context, before *metaState, scope stateScope,
+	ctx context.Context, before *metaState, r stateRequest,
 ) (now *metaState, err error) {
-	if r := (stateRequest{Scope: scope}); before.asked == nil {
+	if before.asked == nil {
 		now, err = ms.metaState(r)
 	} else {
 		now, err = ms.askMetaState(ctx, before.asked, r, adminTimeout)
