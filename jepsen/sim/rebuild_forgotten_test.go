@@ -449,3 +449,45 @@ func TestRebuiltNodeJoinsNoNewPair(t *testing.T) {
 		}
 	})
 }
+
+// A forgotten replica has rebuilt the metadata group and taken its group over. A member that was
+// down since before the FORGET has followed it. Then the cluster needs a rebuild of its own, which
+// must not begin with that member's map.
+func TestRebuildBesideAFollowerOfAForgottenNode(t *testing.T) {
+	simulate(t, 9, 3, func(t *testing.T, c *Cluster) {
+		away := slices.DeleteFunc([]int{8, 7, 6}, c.leadsMeta)[:2]
+		forgotten, follower, others := away[0], away[1], c.allBut(away...)
+		id, slot := c.Node(forgotten).Self(), c.firstSlot(forgotten)
+		master := c.Master(slot)
+		do(t, c, master, "SET", keyOf(slot), "old")
+		do(t, c, master, "WAIT", "2", "5000")
+		c.Kill(away...)
+		do(t, c, master, "CLUSTER", "FORGET", string(id))
+		together(t, c, 8, others...)
+		do(t, c, master, "SET", keyOf(slot), "kept")
+		c.Net.Partition(c.names(away), c.names(others))
+		back(t, c, forgotten)
+		c.rebuildMeta(t, forgotten)
+		takeOver(t, c, forgotten)
+		back(t, c, follower)
+		sees(t, c, forgotten, "theirs", away...)
+		lost := slices.DeleteFunc(c.Node(master).MetaVoters(), func(voter slotmap.NodeID) bool {
+			return groupOf(c, c.hostOf(voter)) == groupOf(c, master)
+		})
+		for _, voter := range append(lost, id) {
+			c.Kill(c.hostOf(voter))
+		}
+		c.Net.HealAll()
+		await(t, "no leader", func() bool {
+			return c.all(func(h int) bool { return c.Node(h).MetaLeader() == "" })
+		})
+		refused(t, c, master, string(c.Node(follower).Self()), "CLUSTER", rebuildMetadata)
+		c.Kill(follower)
+		c.rebuildMetaIfLeaderless(t, master)
+		if c.Node(master).Map().Node(id) != nil {
+			t.Fatal("the master has the map of the forgotten node")
+		}
+		sees(t, c, master, "ours", master)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}

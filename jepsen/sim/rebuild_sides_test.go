@@ -746,3 +746,40 @@ func TestRebuildAgainBesideTheOldLeader(t *testing.T) {
 		}
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The same, but the node that waits to be entered again gets the command. It has the last copy of a
+// group that the rebuilt map has missed, and must not be put back into its former one.
+func TestRebuildOnANodeThatHasYetToReturn(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		moved := metaLeader(c)
+		lost, left, added := (moved+1)%5, (moved+2)%5, 5
+		slot := emptyMasterAndSpare(t, c, moved, lost)
+		c.Net.Partition(c.names([]int{lost, left}), c.names(c.allBut(lost, left)))
+		meet(t, c, added, moved)
+		together(t, c, 6, added, moved)
+		do(t, c, added, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(slot)))
+		replicateSoon(t, c, moved, added)
+		await(t, "the replica has the key", func() bool {
+			return c.Call(added, "SET", keyOf(slot), "kept").Err == nil &&
+				c.Call(added, "WAIT", "1", "1000").Value.String() == "1"
+		})
+		group := groupOf(c, moved)
+		c.rebuildMeta(t, lost)
+		await(t, "the other node follows", func() bool {
+			return c.Node(left).MetaLeader() == c.Node(lost).Self()
+		})
+		c.Kill(c.allBut(moved, left)...)
+		c.Net.HealAll()
+		await(t, "no leader", func() bool {
+			return c.Node(moved).MetaLeader() == "" && c.Node(left).MetaLeader() == ""
+		})
+		refused(t, c, moved, string(c.Node(left).Self()), "CLUSTER", rebuildMetadata)
+		c.rebuildMetaIfLeaderless(t, left)
+		sees(t, c, left, "afterwards", moved, left)
+		if groupOf(c, moved) != group {
+			t.Fatal("the replica has not returned to its group")
+		}
+		takeOver(t, c, moved)
+		mustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}

@@ -256,12 +256,8 @@ func majorityAnswered(voters []string, answers map[string]*metaState) bool {
 
 // newestMaps fetches the map after the latest log, and the newest that is known to be committed.
 func (ms *membership) newestMaps(
-	ctx context.Context, answers map[string]*metaState,
+	ctx context.Context, last, newest *metaState,
 ) (m, committed *slotmap.Map, err error) {
-	last, newest, err := bestAnswers(answers)
-	if err != nil {
-		return nil, nil, err
-	}
 	if last, err = ms.askAgain(ctx, last, stateRequest{Scope: latestOnly}); err != nil {
 		return nil, nil, err
 	}
@@ -359,17 +355,16 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 		return ErrCutOff
 	}
 	answers[ms.identity.record().serverID()] = own
-	latest, committed, err := ms.newestMaps(ctx, answers)
+	last, newest, err := bestAnswers(answers)
 	if err != nil {
 		return err
 	}
-	switch {
-	case latest.Node(ms.topology.Self()) == nil:
-		return errNotInMap
-	case ms.identity.record().isReplacedIn(latest):
-		return errMetaIncarnation
-	case !latest.Allows(slotmap.LevelSecond):
-		return errMetaLevel
+	latest, committed, err := ms.newestMaps(ctx, last, newest)
+	if err != nil {
+		return err
+	}
+	if err := ms.checkMayBegin(latest, newest.Self); err != nil {
+		return err
 	}
 	ms.log.Error("REBUILD-METADATA: the metadata group begins anew with this node; "+
 		"CHANGES OF THE CLUSTER THAT ONLY THE LOST NODES HAD ARE LOST", "version", latest.Version,
@@ -385,6 +380,27 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 		return errTimedOut
 	}
 	ms.sendMap(ms.topology.Map(), m.Nodes())
+	return nil
+}
+
+// checkMayBegin returns an error for the client if this node must not rebuild the group from m, as
+// when adopt would not show that map. from is the server id of a node that has it.
+func (ms *membership) checkMayBegin(m *slotmap.Map, from string) error {
+	id, _, _ := slotmap.SplitServerID(from)
+	switch now := ms.topology.Map(); {
+	case ms.identity.record().isReplacedIn(m):
+		return errMetaIncarnation
+	case m.ByForgotten(now):
+		return fmt.Errorf("ERR node %s follows a rebuild by nodes that are unknown here: if they "+
+			"were forgotten, stop that node and try again. Otherwise send the command to that one", id)
+	case ms.topology.lacksThisNode(now, m):
+		return fmt.Errorf("ERR node %s has the map of an earlier rebuild, which has missed this "+
+			"node's join or its change of groups: send the command to that one", id)
+	case m.Node(ms.topology.Self()) == nil:
+		return errNotInMap
+	case !m.Allows(slotmap.LevelSecond):
+		return errMetaLevel
+	}
 	return nil
 }
 
