@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -266,4 +267,45 @@ func TestRebuildThatIsCancelled(t *testing.T) {
 			t.Error("the metadata group was rebuilt, though it has a leader")
 		}
 	})
+}
+
+// The disk of the node that gets the command hangs. The lost voters come back after all, and the
+// cluster changes again. When the disk goes on, the rebuild must not take those changes back.
+func TestRebuildWaitsForItsDisk(t *testing.T) {
+	for name, inReach := range map[string]bool{"in reach": true, "cut off": false} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+				by, lost := 0, []int{2, 3, 4}
+				sees(t, c, by, "deleted", c.allBut()...)
+				c.Kill(lost...)
+				await(t, "no leader", func() bool {
+					return c.all(func(h int) bool { return c.Node(h).MetaLeader() == "" })
+				})
+				resume := c.hang(by)
+				defer resume()
+				var operator sync.WaitGroup
+				operator.Go(func() { c.Call(by, "CLUSTER", rebuildMetadata) })
+				time.Sleep(5 * time.Second) // the others have answered, or count as lost
+				if !inReach {
+					c.Isolate(by)
+					time.Sleep(time.Minute) // longer than the command may take
+				}
+				back(t, c, lost...)
+				sees(t, c, 1, "meanwhile", c.allBut(by)...)
+				c.Call(1, "ACL", "DELUSER", "deleted") // answers with an error if a node is silent
+				await(t, "the user is deleted", func() bool {
+					return c.Node(1).Map().User("deleted") == nil
+				})
+				resume()
+				operator.Wait()
+				c.Net.HealAll()
+				if err := c.Settle(time.Minute); err != nil {
+					t.Fatal(err)
+				}
+				if c.Call(1, "AUTH", "deleted", "x").Err == nil {
+					t.Error("a deleted user logs in again")
+				}
+			}, "--cluster-require-full-coverage", "no")
+		})
+	}
 }

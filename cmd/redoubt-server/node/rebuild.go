@@ -318,6 +318,9 @@ const metaLeaderTime = time.Second
 // need a new connection: four round trips, and a second more if the first packet is lost.
 const survivorTimeout = 3 * time.Second
 
+// answersTime is how long a rebuild may wait for its own disk without asking the nodes again.
+const answersTime = time.Second
+
 // rebuildTimeout allows for the silence of lost nodes, for each of the two maps, and for the rest.
 const rebuildTimeout = survivorTimeout + 3*adminTimeout
 
@@ -340,21 +343,10 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 		ms.askContactsForMap() // newerMapLoop may not have got to that yet
 	}
 	m := ms.topology.Map()
-	own, err := ms.metaState(stateRequest{Scope: positionOnly})
+	answers, err := ms.askSurvivors(ctx, m, force)
 	if err != nil {
 		return err
 	}
-	if own.Leader != "" {
-		return ErrMetaHasLeader
-	}
-	answers, emptied := ms.askMetaStates(ctx, m, survivorTimeout)
-	if ctx.Err() != nil { // the calls were cut short, so the others' silence proves nothing
-		return errRebuildCancelled
-	}
-	if len(answers)+emptied == 0 && len(m.Nodes()) > 2 && !force {
-		return ErrCutOff
-	}
-	answers[ms.identity.record().serverID()] = own
 	last, newest, err := bestAnswers(answers)
 	if err != nil {
 		return err
@@ -366,12 +358,21 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	if err := ms.checkMayBegin(latest, newest.Self); err != nil {
 		return err
 	}
-	ms.log.Error("REBUILD-METADATA: the metadata group begins anew with this node; "+
-		"CHANGES OF THE CLUSTER THAT ONLY THE LOST NODES HAD ARE LOST", "version", latest.Version,
-		"answered", len(answers)-1)
+	asked := time.Now()
+	confirm := func() error { // the lost nodes may have come back while the disk was slow
+		if time.Since(asked) > answersTime {
+			if err := ms.checkStillLost(ctx, committed, force); err != nil {
+				return err
+			}
+		}
+		ms.log.Error("REBUILD-METADATA: the metadata group begins anew with this node; "+
+			"CHANGES OF THE CLUSTER THAT ONLY THE LOST NODES HAD ARE LOST", "version", latest.Version,
+			"answered", len(answers)-1)
+		return nil
+	}
 	first := latest.Rebuilt(committed, ms.dep.Clock(), rand.Uint32(), nodesOf(answers)...)
-	if err := ms.groups.beginMeta(first); err != nil {
-		return fmt.Errorf("ERR %w", err)
+	if err := ms.groups.beginMeta(first, confirm); err != nil {
+		return err
 	}
 	if !ms.until(ctx, func() bool {
 		now := ms.topology.metaMember()
@@ -381,6 +382,42 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	}
 	ms.sendMap(ms.topology.Map(), m.Nodes())
 	return nil
+}
+
+// askSurvivors returns the positions of this node, and of the other nodes of m that answer.
+func (ms *membership) askSurvivors(
+	ctx context.Context, m *slotmap.Map, force bool,
+) (map[string]*metaState, error) {
+	own, err := ms.metaState(stateRequest{Scope: positionOnly})
+	if err != nil {
+		return nil, err
+	}
+	if own.Leader != "" {
+		return nil, ErrMetaHasLeader
+	}
+	answers, emptied := ms.askMetaStates(ctx, m, survivorTimeout)
+	if ctx.Err() != nil { // the calls were cut short, so the others' silence proves nothing
+		return nil, errRebuildCancelled
+	}
+	if len(answers)+emptied == 0 && len(m.Nodes()) > 2 && !force {
+		return nil, ErrCutOff
+	}
+	answers[ms.identity.record().serverID()] = own
+	return answers, nil
+}
+
+// checkStillLost asks the nodes again. It returns an error for the client if the group needs no
+// rebuild any more, or one of them has a newer map than committed.
+func (ms *membership) checkStillLost(ctx context.Context, committed *slotmap.Map, force bool) error {
+	answers, err := ms.askSurvivors(ctx, ms.topology.Map(), force)
+	if err != nil {
+		return err
+	}
+	_, newest, err := bestAnswers(answers)
+	if err == nil && newest.Version > committed.Version {
+		return errMetaChanged
+	}
+	return err
 }
 
 // checkMayBegin returns an error for the client if this node must not rebuild the group from m, as
@@ -514,7 +551,8 @@ func nodesOf(answers map[string]*metaState) (ids []slotmap.NodeID) {
 
 // beginMeta makes this node the first member of the metadata group that begins with a map. The
 // group's store is complete before the config file names it: that is the point of no return.
-func (gs *groups) beginMeta(m *slotmap.Map) error {
+// confirm is called in between, and may call the rebuild off.
+func (gs *groups) beginMeta(m *slotmap.Map, confirm func() error) error {
 	gs.mu.lock()
 	defer gs.mu.unlock()
 	if gs.closing {
@@ -526,6 +564,10 @@ func (gs *groups) beginMeta(m *slotmap.Map) error {
 	}
 	err = metaraft.Found(store, gs.identity.record().serverID())
 	if err := errors.Join(err, store.Close()); err != nil {
+		return err
+	}
+	if err := confirm(); err != nil {
+		_ = gs.identity.dropStore(metaStore(m)) // no map names it, so it does no harm if it stays
 		return err
 	}
 	gs.topology.show(m)
