@@ -309,3 +309,24 @@ func TestRebuildWaitsForItsDisk(t *testing.T) {
 		})
 	}
 }
+
+// A survivor's disk hangs with an entry of the lost leader, so its Raft member never notices the
+// loss. That must not prevent a rebuild on another node.
+func TestRebuildBesideADiskThatHangs(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		stuck, by := (leader+1)%5, (leader+2)%5
+		resume := c.hang(stuck)
+		defer resume()
+		sees(t, c, by, "before", by, stuck)
+		refused(t, c, stuck, "has a leader", "CLUSTER", rebuildMetadata)
+		c.Kill(c.allBut(stuck, by)...)
+		await(t, "the node names its own disk", func() bool {
+			err := c.Call(stuck, "CLUSTER", rebuildMetadata).Err
+			return err != nil && strings.Contains(err.Error(), "this node's disk")
+		})
+		c.rebuildMeta(t, by)
+		resume()
+		sees(t, c, by, "afterwards", by, stuck)
+	}, "--cluster-require-full-coverage", "no")
+}

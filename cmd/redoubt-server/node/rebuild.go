@@ -94,6 +94,8 @@ var (
 		"send the command to another one")
 	errMetaIncarnation = replyError("ERR the newest map lists this node under another incarnation: " +
 		"send the command to another one")
+	errMetaStalled = replyError("ERR this node's disk is full or hangs: " +
+		"send the command to another one")
 	errMetaChanged = replyError("ERR the metadata log of a node has changed meanwhile: try again")
 	errMetaLevel   = replyError("ERR the cluster's level does not allow that: " +
 		"some node has an older build")
@@ -174,7 +176,7 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 		hash = hashMap(member.MapAt(r.Version))
 	}
 	// The position is read after the maps, so that it shows if the log has changed under them.
-	l := &metaState{Self: ms.identity.record().serverID(), Leader: member.Leader(),
+	l := &metaState{Self: ms.identity.record().serverID(), Leader: ms.heardLeader(member),
 		Group: member.Group(), Version: committed.Version, Hash: hash}
 	if r.Scope == positionOnly || r.Scope == hashOnly {
 		l.Version = max(l.Version, member.MaxAppliedVersion()) // what a replay would find
@@ -190,6 +192,15 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 		l.Committed, err2 = committed.MarshalJSON()
 	}
 	return l, errors.Join(err, err2)
+}
+
+// heardLeader returns the leader that a member knows, unless that one has long been silent: Raft
+// does not notice a loss while it waits for the disk.
+func (ms *membership) heardLeader(member *metaraft.Member) string {
+	if r := member.Replica(); r.Stalled() && r.LeaderSilence() > leaderlessChecks*ms.nodeTimeout() {
+		return ""
+	}
+	return member.Leader()
 }
 
 // hashMap lets another node tell whether it has the same map. It is empty for nil.
@@ -420,11 +431,13 @@ func (ms *membership) checkStillLost(ctx context.Context, committed *slotmap.Map
 	return err
 }
 
-// checkMayBegin returns an error for the client if this node must not rebuild the group from m, as
-// when adopt would not show that map. from is the server id of a node that has it.
+// checkMayBegin returns an error for the client if this node must not rebuild the group from m,
+// above all if adopt would not show that map. from is the server id of a node that has it.
 func (ms *membership) checkMayBegin(m *slotmap.Map, from string) error {
 	id, _, _ := slotmap.SplitServerID(from)
-	switch now := ms.topology.Map(); {
+	switch now, member := ms.topology.Map(), ms.topology.metaMember(); {
+	case member != nil && member.Replica().Stalled():
+		return errMetaStalled
 	case ms.identity.record().isReplacedIn(m):
 		return errMetaIncarnation
 	case m.ByForgotten(now):
