@@ -2,6 +2,7 @@ package metaraft_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"math"
 	"slices"
@@ -306,6 +307,31 @@ func TestMarkOfAnEarlierBuildCounts(t *testing.T) {
 		n.start(nil, saved)
 		if _, committed := n.member.Latest(); committed == nil || committed.Version < applied {
 			t.Errorf("version %d was applied, and does not count as committed", applied)
+		}
+	})
+}
+
+// A restarted member without a leader has applied nothing. It finds the map of any version in its
+// log, with the same bytes as at that time.
+func TestMapAt(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *cluster) {
+		n := c.nodes["n1"]
+		c.eventuallyVoters(n, "n1:i1", "n2:i1", "n3:i1")
+		saved := n.member.Map()
+		first := c.change("n1", slotmap.AssignSlots("g-n1", slotRange(0, 99)))
+		last := c.change("n1", slotmap.AssignSlots("g-n1", slotRange(100, 199)))
+		for _, each := range c.nodes {
+			each.stop()
+		}
+		n.start(nil, saved)
+		for _, m := range []*slotmap.Map{first, last} {
+			want, _ := json.Marshal(m)
+			if got, _ := json.Marshal(n.member.MapAt(m.Version)); string(got) != string(want) {
+				t.Errorf("version %d is %s, wanted %s", m.Version, got, want)
+			}
+		}
+		if m := n.member.MapAt(last.Version + 100); m != nil {
+			t.Errorf("version %d is returned for one beyond the log", m.Version)
 		}
 	})
 }

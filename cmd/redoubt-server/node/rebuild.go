@@ -178,7 +178,7 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 	// The position is read after the maps, so that it shows if the log has changed under them.
 	l := &metaState{Self: ms.identity.record().serverID(), Leader: ms.heardLeader(member),
 		Group: member.Group(), Version: committed.Version, Hash: hash}
-	if r.Scope == positionOnly || r.Scope == hashOnly {
+	if r.Scope == positionOnly {
 		l.Version = max(l.Version, member.MaxAppliedVersion()) // what a replay would find
 	}
 	last := member.Replica().Last()
@@ -286,6 +286,7 @@ func (ms *membership) newestMaps(
 	if m.Version <= committed.Version { // no surviving log goes beyond the committed map
 		return committed, committed, nil
 	}
+	last.Version = 0 // the next answer does not replay the log for that, and may give a lower one
 	last, err = ms.askAgain(ctx, last, stateRequest{Scope: hashOnly, Version: committed.Version})
 	if err != nil {
 		return nil, nil, err
