@@ -420,7 +420,9 @@ func (ms *membership) askSurvivors(
 
 // checkStillLost asks the nodes again. It returns an error for the client if the group needs no
 // rebuild any more, or one of them has a newer map than committed.
-func (ms *membership) checkStillLost(ctx context.Context, committed *slotmap.Map, force bool) error {
+func (ms *membership) checkStillLost(
+	ctx context.Context, committed *slotmap.Map, force bool,
+) error {
 	answers, err := ms.askSurvivors(ctx, ms.topology.Map(), force)
 	if err != nil {
 		return err
