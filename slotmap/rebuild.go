@@ -36,7 +36,8 @@ import (
 //   - The first map has the changes of the newest log, committed or not, but only the steps that
 //     are known to be committed (see also metaraft/latest.go). The old group may have reused the
 //     epoch of an uncommitted step, which no claim could correct, whereas a committed step that is
-//     left out is just another missed step.
+//     left out is just another missed step. (The caller leaves out a log that contradicts the
+//     committed map.)
 //   - Hand-overs and migrations under way are dropped, but their slots keep their epochs: only the
 //     groups' logs show how far they got. The migrations stay listed as failed (MayHaveMigrated).
 //   - A member's FORGET is cancelled unless it is known to be committed, and so is any FORGET that

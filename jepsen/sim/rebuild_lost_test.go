@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -281,11 +282,20 @@ func TestRebuildWaitsForItsDisk(t *testing.T) {
 				await(t, "no leader", func() bool {
 					return c.all(func(h int) bool { return c.Node(h).MetaLeader() == "" })
 				})
-				resume := c.hang(by)
+				var hangs atomic.Bool
+				over := make(chan struct{})
+				resume := sync.OnceFunc(func() { close(over) })
 				defer resume()
-				var operator sync.WaitGroup
-				operator.Go(func() { c.Call(by, "CLUSTER", rebuildMetadata) })
-				time.Sleep(5 * time.Second) // the others have answered, or count as lost
+				c.hosts[by].disk.SetFault(func(what, _ string) error {
+					if what == "group" { // the new metadata group's store is made
+						hangs.Store(true)
+						<-over
+					}
+					return nil
+				})
+				answer := make(chan error, 1)
+				go func() { answer <- c.Call(by, "CLUSTER", rebuildMetadata).Err }()
+				await(t, "the rebuild waits for the disk", hangs.Load)
 				if !inReach {
 					c.Isolate(by)
 					time.Sleep(time.Minute) // longer than the command may take
@@ -297,7 +307,9 @@ func TestRebuildWaitsForItsDisk(t *testing.T) {
 					return c.Node(1).Map().User("deleted") == nil
 				})
 				resume()
-				operator.Wait()
+				if <-answer == nil {
+					t.Error("the rebuild is not refused")
+				}
 				c.Net.HealAll()
 				if err := c.Settle(time.Minute); err != nil {
 					t.Fatal(err)

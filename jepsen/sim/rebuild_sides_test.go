@@ -3,6 +3,7 @@ package sim
 import (
 	"slices"
 	"strconv"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -421,8 +422,10 @@ func TestRebuildFromALogThatWasOverruled(t *testing.T) {
 		sees(t, c, former, "deleted", c.allBut(added)...)
 		c.Isolate(former)
 		first := int(c.firstSlot(former))
+		var neverCommitted sync.WaitGroup
+		defer neverCommitted.Wait()
 		for i := range 50 {
-			go c.Call(former, "CLUSTER", "DELSLOTS", strconv.Itoa(first+i))
+			neverCommitted.Go(func() { c.Call(former, "CLUSTER", "DELSLOTS", strconv.Itoa(first+i)) })
 		}
 		sees(t, c, others[0], "acknowledged", others...)
 		do(t, c, others[0], "ACL", "DELUSER", "deleted")

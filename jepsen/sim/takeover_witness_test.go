@@ -679,9 +679,8 @@ func TestEmptyOriginWaitsBesideAWitnessThatHasCutItsLog(t *testing.T) {
 				c.rebuildMetaIfLost(t, l.witness)
 				empty := c.allBut(l.master, l.replica, l.witness)[0]
 				l.join(empty)
-				if Until(time.Minute, func() bool {
-					return c.Call(empty, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
-				}) {
+				beginTakeover(t, c, empty)
+				if Until(time.Minute, func() bool { return c.Master(0) >= 0 }) {
 					t.Fatal("the group has begun without keys")
 				}
 				if want == "" {

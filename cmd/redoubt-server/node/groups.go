@@ -619,7 +619,8 @@ func (gs *groups) retryDeletions(m *slotmap.Map) {
 		if roleOf(m, gs.identity.record().Node, s.group) == s.role {
 			return true
 		}
-		return gs.saveMapLocked() == nil && gs.deleteStore(s) == nil // waits for room for the map too
+		// Unlike deleteStore alone, keep the store until the map is saved.
+		return gs.saveMapLocked() == nil && gs.deleteStore(s) == nil
 	})
 }
 

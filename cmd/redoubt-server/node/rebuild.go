@@ -26,7 +26,7 @@ import (
 // this node as its only voter, and with the map after that log's last entry, committed or not; but
 // the slots and FORGET follow the newest map known to be committed. Versions of maps cannot
 // rank the logs, since a former leader may have many changes that were never committed. A node may
-// also have a committed map without its entries. If the chosen log does not lead through that map,
+// also have a committed map without its entries. If the chosen log does not produce that map,
 // the group starts with the map instead. The first map is newer than any that the old group can
 // make (slotmap/rebuild.go).
 //
@@ -47,6 +47,11 @@ import (
 // sent it to all nodes of a healthy cluster, only a node that is cut off would accept it; so a node
 // that reaches none of several peers requires FORCE. A cluster that has forgotten all participants
 // of a rebuild does not adopt their map (adopt).
+//
+// A disk that hangs may delay the rebuild until the lost nodes are back. So the command is refused
+// if the node knows that its disk stalls, and it asks the others again if their answers have grown
+// old (checkStillLost). A survivor with such a disk does not report a leader that it no longer
+// hears (heardLeader).
 
 const (
 	methodMetaState = "meta.latest" // a stateRequest; the answer is a metaState
@@ -69,7 +74,7 @@ type metaState struct {
 	Version   uint64          `json:"version"` // of the newest map that it knows to be committed
 	Committed json.RawMessage `json:"committed,omitempty"`
 
-	// Hash is hashMap of the map to which its log gives the version that was asked for. It is empty
+	// Hash is mapDigest of the map to which its log gives the version that was asked for. It is empty
 	// if that map is known to be committed, and from older builds.
 	Hash string `json:"hash,omitempty"`
 
@@ -173,7 +178,7 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 	latest, committed := ms.mapsFor(r.Scope, member)
 	var hash string
 	if r.Scope == hashOnly && r.Version > member.MaxAppliedVersion() {
-		hash = hashMap(member.MapAt(r.Version))
+		hash = mapDigest(member.MapAt(r.Version))
 	}
 	// The position is read after the maps, so that it shows if the log has changed under them.
 	l := &metaState{Self: ms.identity.record().serverID(), Leader: ms.heardLeader(member),
@@ -203,8 +208,8 @@ func (ms *membership) heardLeader(member *metaraft.Member) string {
 	return member.Leader()
 }
 
-// hashMap lets another node tell whether it has the same map. It is empty for nil.
-func hashMap(m *slotmap.Map) string {
+// mapDigest lets another node tell whether it has the same map. It is empty for nil.
+func mapDigest(m *slotmap.Map) string {
 	if m == nil {
 		return ""
 	}
@@ -266,6 +271,7 @@ func majorityAnswered(voters []string, answers map[string]*metaState) bool {
 }
 
 // newestMaps fetches the map after the latest log, and the newest that is known to be committed.
+// If that log does not continue the committed map, the latter is returned for both.
 func (ms *membership) newestMaps(
 	ctx context.Context, last, newest *metaState,
 ) (m, committed *slotmap.Map, err error) {
@@ -286,12 +292,13 @@ func (ms *membership) newestMaps(
 	if m.Version <= committed.Version { // no surviving log goes beyond the committed map
 		return committed, committed, nil
 	}
-	last.Version = 0 // the next answer does not replay the log for that, and may give a lower one
 	last, err = ms.askAgain(ctx, last, stateRequest{Scope: hashOnly, Version: committed.Version})
 	if err != nil {
 		return nil, nil, err
 	}
-	if last.Hash != "" && last.Hash != hashMap(committed) { // the group has committed other entries
+	if last.Hash != "" && last.Hash != mapDigest(committed) { // the group has committed other entries
+		ms.log.Warn("REBUILD-METADATA: the end of a log is left out, since other entries were committed",
+			"node", last.Self, "version", m.Version, "committed", committed.Version)
 		return committed, committed, nil
 	}
 	return m, committed, nil
@@ -314,7 +321,7 @@ func (ms *membership) askAgain(
 		return nil, ErrMetaHasLeader
 	case now.Self != before.Self || now.compare(before) != 0:
 		return nil, errMetaChanged
-	case now.Version < before.Version:
+	case now.Version < before.Version && r.Scope != hashOnly: // that scope replays no log for it
 		return nil, fmt.Errorf("ERR node %s has lost a map that it had: try again, and if this "+
 			"stays so, stop that node first", before.Self)
 	}
@@ -330,11 +337,12 @@ const metaLeaderTime = time.Second
 // need a new connection: four round trips, and a second more if the first packet is lost.
 const survivorTimeout = 3 * time.Second
 
-// answersTime is how long a rebuild may wait for its own disk without asking the nodes again.
-const answersTime = time.Second
+// maxAnswerAge is how long a rebuild goes by the nodes' positions without asking again.
+const maxAnswerAge = time.Second
 
-// rebuildTimeout allows for the silence of lost nodes, for each of the two maps, and for the rest.
-const rebuildTimeout = survivorTimeout + 3*adminTimeout
+// rebuildTimeout allows twice for the silence of lost nodes, for each of the two maps, and for the
+// rest.
+const rebuildTimeout = 2*survivorTimeout + 3*adminTimeout
 
 // RebuildMetadata implements CLUSTER REBUILD-METADATA. With force it proceeds even if none of
 // several peers answers.
@@ -359,6 +367,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
+	asked := time.Now()
 	last, newest, err := bestAnswers(answers)
 	if err != nil {
 		return err
@@ -367,12 +376,11 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
-	if err := ms.checkMayBegin(latest, newest.Self); err != nil {
+	if err := ms.checkMayRebuild(latest, newest.Self); err != nil {
 		return err
 	}
-	asked := time.Now()
-	confirm := func() error { // the lost nodes may have come back while the disk was slow
-		if time.Since(asked) > answersTime {
+	confirm := func() error { // the lost nodes may have come back since
+		if time.Since(asked) > maxAnswerAge {
 			if err := ms.checkStillLost(ctx, committed, force); err != nil {
 				return err
 			}
@@ -434,9 +442,9 @@ func (ms *membership) checkStillLost(
 	return err
 }
 
-// checkMayBegin returns an error for the client if this node must not rebuild the group from m,
+// checkMayRebuild returns an error for the client if this node must not rebuild the group from m,
 // above all if adopt would not show that map. from is the server id of a node that has it.
-func (ms *membership) checkMayBegin(m *slotmap.Map, from string) error {
+func (ms *membership) checkMayRebuild(m *slotmap.Map, from string) error {
 	id, _, _ := slotmap.SplitServerID(from)
 	switch now, member := ms.topology.Map(), ms.topology.metaMember(); {
 	case member != nil && member.Replica().Stalled():
@@ -567,7 +575,7 @@ func nodesOf(answers map[string]*metaState) (ids []slotmap.NodeID) {
 
 // beginMeta makes this node the first member of the metadata group that begins with a map. The
 // group's store is complete before the config file names it: that is the point of no return.
-// confirm is called in between, and may call the rebuild off.
+// confirm is called in between, with mu held, and may call the rebuild off.
 func (gs *groups) beginMeta(m *slotmap.Map, confirm func() error) error {
 	gs.mu.lock()
 	defer gs.mu.unlock()

@@ -591,7 +591,7 @@ func (gs *groups) fillNewGeneration(
 	if err != nil {
 		return err
 	}
-	attempt := &rebuildAttempt{gs: gs, m: m}
+	attempt := &copyAttempt{gs: gs, m: m}
 	if unfinished {
 		older, err = attempt.addWitnessedStore(older)
 		if attempt.empty {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -30,15 +31,38 @@ import (
 // longer logs.
 
 var (
-	// errWaitsForKeys is returned while an empty origin waits beside a deleted log.
+	// errWaitsForKeys is returned while an empty origin waits because of a deleted log.
 	errWaitsForKeys = errors.New("the witness has deleted the log, and this node has no keys")
 	// errPassesOrigin is returned while an empty origin leaves its group to another member.
 	errPassesOrigin = errors.New("another member has more of the group's log")
 )
 
+// probeAll returns the copies that an empty origin may make: none while it has to wait, which
+// checkEmptyOrigin reports. A single copy needs no probe, since it stores nothing if it fails so.
+func (a *copyAttempt) probeAll(copies []witnessCopy) (_ []witnessCopy, err error) {
+	if len(copies) > 1 {
+		if copies, err = a.tryEach(copies, witnessCopy.probe); err != nil {
+			return nil, err
+		}
+	}
+	if waits := a.checkWitnessesKeptLog() != nil; waits {
+		copies = nil
+	}
+	return copies, nil
+}
+
+// probe fails if a copy into a blank store could not begin. It stores nothing.
+func (c witnessCopy) probe() error {
+	_, err := c.ask(methodEntries, witnessRequest{Store: c.from.store()})
+	if remote := new(bus.RemoteError); errors.As(err, &remote) && remote.Code == codeCompacted {
+		_, err = c.askSnapshotPart(0)
+	}
+	return err
+}
+
 // checkWitnessesKeptLog fails if the witness of another node has deleted entries that the origin
 // lacks. The origin's own node may be the last one, and cannot be stopped.
-func (a *rebuildAttempt) checkWitnessesKeptLog() error {
+func (a *copyAttempt) checkWitnessesKeptLog() error {
 	for _, f := range a.failed {
 		if errors.Is(f.err, replica.ErrCompacted) && f.node != a.gs.topology.Self() {
 			return fmt.Errorf("%w: node %s", errWaitsForKeys, f.node)
@@ -49,7 +73,7 @@ func (a *rebuildAttempt) checkWitnessesKeptLog() error {
 
 // checkEmptyOrigin fails unless an origin that was empty may rebuild its group from what it has
 // copied into old, a store of the given generation. If a member has more, it passes the group on.
-func (a *rebuildAttempt) checkEmptyOrigin(
+func (a *copyAttempt) checkEmptyOrigin(
 	group *slotmap.Group, old *persistence.GroupStore, generation uint64,
 ) error {
 	gs := a.gs

@@ -55,7 +55,8 @@ import (
 // witness. The command asks only the witness of the origin's last generation. If the origin
 // rebuilds from an earlier one, it waits until every node answers or is marked as failed. It holds
 // mu while it asks, but not in between: reconcile tries again. The operator has accepted a loss, so
-// the TAKEOVER goes on if the witness answers that it cannot help.
+// the TAKEOVER goes on if the witness answers that it cannot help. For an exception see
+// takeover_empty.go.
 
 const (
 	// methodEntries asks for the next entries of a closed witness's log, by a witnessRequest.
@@ -100,8 +101,8 @@ type witnessRequest struct {
 	Offset int64 `json:"offset,omitempty"`
 }
 
-// rebuildAttempt is one attempt of an origin to get what the witnesses have. Its user holds mu.
-type rebuildAttempt struct {
+// copyAttempt is one attempt of an origin to get what the witnesses have. Its user holds mu.
+type copyAttempt struct {
 	gs     *groups
 	m      *slotmap.Map
 	empty  bool         // all of the origin's stores were blank when the attempt began
@@ -115,7 +116,7 @@ type failedCopy struct {
 }
 
 // logGivenUp reports the failed copies, when the group is rebuilt without them.
-func (a *rebuildAttempt) logGivenUp(group slotmap.GroupID) {
+func (a *copyAttempt) logGivenUp(group slotmap.GroupID) {
 	for _, f := range a.failed {
 		a.gs.log.Error("TAKEOVER GIVES UP ENTRIES THAT ONLY THE WITNESS HAS", "group", group,
 			"node", f.node, "error", f.err)
@@ -125,15 +126,18 @@ func (a *rebuildAttempt) logGivenUp(group slotmap.GroupID) {
 // addWitnessedStore returns the origin's older stores. If the newest is blank, it first copies from
 // the latest witness that has anything of a later generation than the origin has, into a store that
 // it adds if need be.
-func (a *rebuildAttempt) addWitnessedStore(older []memberKey) ([]memberKey, error) {
+func (a *copyAttempt) addWitnessedStore(older []memberKey) ([]memberKey, error) {
 	gs, m := a.gs, a.m
 	lacked, err := gs.firstLackedGeneration(older)
+	if err != nil {
+		return older, err
+	}
 	a.empty = lacked == 0
 	newestIsBlank := slices.ContainsFunc(older, func(s memberKey) bool {
 		return s.generation >= lacked
 	})
-	if err != nil || !newestIsBlank {
-		return older, err
+	if !newestIsBlank {
+		return older, nil
 	}
 	witnessed, err := gs.witnessedStores(m, m.Group(older[0].group), lacked)
 	if err != nil || len(witnessed) == 0 {
@@ -227,7 +231,7 @@ func (gs *groups) serveWitnessed(_ context.Context, _ bus.Identity, id []byte) (
 // copyFromWitness adds to the store of the closed member s what a witness of its generation has
 // beyond it. older lists all of the origin's stores, the newest first. For replacesKeys see
 // witnessCopy.
-func (a *rebuildAttempt) copyFromWitness(
+func (a *copyAttempt) copyFromWitness(
 	s memberKey, old *persistence.GroupStore, older []memberKey, replacesKeys bool,
 ) error {
 	gs, m := a.gs, a.m
@@ -261,21 +265,18 @@ func (a *rebuildAttempt) copyFromWitness(
 		needed := n == longest || n.ID == awaited || slices.Contains(listed, n.ID)
 		copies = append(copies, witnessCopy{gs, n, key, old, needed, replacesKeys})
 	}
-	if a.empty && last.Index == 0 { // takeover_empty.go
-		if len(copies) > 1 {
-			copies, err = a.each(copies, witnessCopy.probe)
-		}
-		if err != nil || a.checkWitnessesKeptLog() != nil {
+	if a.empty && last.Index == 0 {
+		if copies, err = a.probeAll(copies); err != nil {
 			return err
 		}
 	}
-	_, err = a.each(copies, witnessCopy.run)
+	_, err = a.tryEach(copies, witnessCopy.run)
 	return err
 }
 
-// each calls do for each copy, and returns those for which it succeeds. It records the others as
+// tryEach calls do for each copy, and returns those for which it succeeds. It records the others as
 // failed if their witnesses cannot help. Any other error ends it.
-func (a *rebuildAttempt) each(
+func (a *copyAttempt) tryEach(
 	copies []witnessCopy, do func(witnessCopy) error,
 ) (succeeded []witnessCopy, _ error) {
 	for _, c := range copies {
@@ -359,7 +360,8 @@ func (gs *groups) warnOfWait(group slotmap.GroupID, err error) {
 	gs.warnedOfWait = time.Now()
 	text := "TAKEOVER waits. If that node is lost, stop it: then it is marked as failed"
 	if errors.Is(err, errWaitsForKeys) {
-		text = "TAKEOVER waits for a member with the keys: start one. Stopping that node gives them up"
+		text = "TAKEOVER waits for a member with the keys: start one. " +
+			"To give the keys up, stop the witness's node"
 	}
 	gs.log.Warn(text, "group", group, "error", err)
 }
@@ -393,15 +395,6 @@ func (c witnessCopy) run() error {
 	if err == nil && last != before {
 		c.gs.log.Warn("TAKEOVER has copied all that the witness has", "group", c.from.group,
 			"node", c.node.ID, "from", before.Index, "to", last.Index)
-	}
-	return err
-}
-
-// probe fails if a copy into a blank store could not begin. It stores nothing.
-func (c witnessCopy) probe() error {
-	_, err := c.ask(methodEntries, witnessRequest{Store: c.from.store()})
-	if remote := new(bus.RemoteError); errors.As(err, &remote) && remote.Code == codeCompacted {
-		_, err = c.askSnapshotPart(0)
 	}
 	return err
 }
