@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -591,5 +593,42 @@ func TestChangeThatOnlyTheOldMetadataGroupCommits(t *testing.T) {
 		refused(t, c, slow, "has just been rebuilt", "FUNCTION", "LOAD",
 			"#!lua name=l\nredis.register_function('one', function() return 1 end)")
 		c.hosts[slow].disk.SetFault(nil)
+	})
+}
+
+// A node asks to return to a rebuilt map, whose leader is slow to answer. Meanwhile the old
+// metadata group moves it to another master. The request that is under way must not undo that.
+func TestReplicateWhileANodeAsksToReturn(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		masterAndSpares(t, c)
+		followers := c.allBut(0, metaLeader(c))
+		stale, moved, first := followers[0], followers[1], followers[2]
+		c.Isolate(stale)
+		replicateSoon(t, c, moved, first)
+		c.rebuildMeta(t, stale)
+		for _, h := range c.allBut(stale) {
+			await(t, "the marks, after which the rebuilt group is idle", func() bool {
+				return c.Node(stale).Map().Node(c.Node(h).Self()).Failed
+			})
+		}
+		var asked atomic.Bool
+		answers := make(chan struct{})
+		c.hosts[stale].disk.SetFault(func(what, _ string) error {
+			if what == "log" {
+				asked.Store(true)
+				<-answers
+			}
+			return nil
+		})
+		answer := sync.OnceFunc(func() { close(answers) })
+		defer answer()
+		c.Net.HealBoth(c.Name(stale), c.Name(moved))
+		await(t, "the node asks to return", asked.Load)
+		do(t, c, moved, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		answer()
+		await(t, "it has returned", func() bool { return c.Node(moved).Map().MetaGroup() != 0 })
+		if groupOf(c, moved) != groupOf(c, 0) {
+			t.Error("REPLICATE has answered OK, and was undone")
+		}
 	})
 }

@@ -665,35 +665,57 @@ func (ms *membership) adopt(m *slotmap.Map) error {
 	if !ms.returning.start() { // a second request, if it came late, would undo what was done since
 		return nil
 	}
-	request := now.ReturnNode(ms.topology.Self(), m)
 	ms.background(func() {
 		defer ms.returning.finish()
-		if _, err := m.Apply(request); errors.Is(err, slotmap.ErrIncarnation) {
-			ms.fail(errReplaced) // m shows it already, and there may be no leader to answer
-			return
-		}
-		body, err := json.Marshal(request)
-		if err != nil {
-			return
-		}
-		for _, node := range failedLast(m.Nodes()) {
-			switch next, err := ms.askReturn(node.BusAddr(), body); {
-			case err == nil && next.Version < m.Version: // the peer is still in the old group
-			case err == nil:
-				ms.log.Warn("the metadata group was rebuilt from an older map; " +
-					"this node has returned to its place")
-				ms.topology.show(next)
-				return
-			case errors.Is(err, slotmap.ErrNoNode): // it was forgotten in the meantime
-				ms.topology.show(m)
-				return
-			case errors.Is(err, slotmap.ErrIncarnation):
-				ms.fail(errReplaced) // or it might go on serving, with others of the old group
-				return
-			}
-		}
+		ms.returnTo(now, m)
 	})
 	return nil
+}
+
+// returnTo asks the nodes of the rebuilt map m to enter this node as now has it, and shows the map
+// that results. It asks again if either map has moved the node meanwhile: the old metadata group
+// may still commit a REPLICATE, and the new one an earlier request.
+func (ms *membership) returnTo(now, m *slotmap.Map) {
+	id := ms.topology.Self()
+	if now.Node(id) == nil { // RESET HARD came first
+		return
+	}
+	request := now.ReturnNode(id, m)
+	if _, err := m.Apply(request); errors.Is(err, slotmap.ErrIncarnation) {
+		ms.fail(errReplaced) // m shows it already, and there may be no leader to answer
+		return
+	}
+	body, err := json.Marshal(request)
+	if err != nil {
+		return
+	}
+	for _, node := range failedLast(m.Nodes()) {
+		next, err := ms.askReturn(node.BusAddr(), body)
+		switch own := ms.topology.Map(); {
+		case err == nil && next.Version < m.Version: // the peer is still in the old group
+		case err == nil && ms.topology.lacksThisNode(own, next) &&
+			!(samePlace(id, now, own) && samePlace(id, m, next)):
+			ms.returnTo(own, next)
+			return
+		case err == nil:
+			ms.log.Warn("the metadata group was rebuilt from an older map; " +
+				"this node has returned to its place")
+			ms.topology.show(next)
+			return
+		case errors.Is(err, slotmap.ErrNoNode): // it was forgotten in the meantime
+			ms.topology.show(m)
+			return
+		case errors.Is(err, slotmap.ErrIncarnation):
+			ms.fail(errReplaced) // or it might go on serving, with others of the old group
+			return
+		}
+	}
+}
+
+// samePlace reports whether two maps list a node in the same group and incarnation, or not at all.
+func samePlace(id slotmap.NodeID, a, b *slotmap.Map) bool {
+	x, y := a.Node(id), b.Node(id)
+	return x == y || x != nil && y != nil && x.Group == y.Group && x.Incarnation == y.Incarnation
 }
 
 // hasReturnedTo reports whether m lists this node, which has the store of m's metadata group. If
