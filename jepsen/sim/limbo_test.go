@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -569,4 +570,41 @@ func TestForgetOfANodeThatJoinsAgain(t *testing.T) {
 		}
 	}
 	t.Error("no answer was lost: the test shows nothing")
+}
+
+// A node cannot note that it is about to join, since its disk is full, but a write that has failed
+// reaches the disk. Another node joins this one instead. The note must not hold it back for ever
+// after its next start.
+func TestJoinThatWasNotedByAFailedWrite(t *testing.T) {
+	bare(t, 4, func(t *testing.T, c *Cluster) {
+		const contact, full, third = 0, 2, 3
+		meet(t, c, 1, contact)
+		together(t, c, 2, 1, contact)
+		do(t, c, full, "CLUSTER", "ADDSLOTSRANGE", "0", "16383") // so the third node has to move
+		disk := c.hosts[full].disk
+		disk.SetFault(func(what, _ string) error {
+			if what == "config" {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		var noted []byte
+		await(t, "a failed write has reached the disk", func() bool {
+			meet(t, c, full, contact)
+			noted, _ = disk.LoadConfig()
+			return strings.Contains(string(noted), "joincluster")
+		})
+		meet(t, c, third, full)
+		together(t, c, 2, third, full)
+		c.Kill(full)
+		disk.SetFault(nil)
+		disk.Reopen()
+		if err := disk.SaveConfig(noted); err != nil { // none of the later writes has reached it
+			t.Fatal(err)
+		}
+		back(t, c, full)
+		await(t, "the node takes changes", func() bool {
+			return c.Call(full, "CLUSTER", "BUMPEPOCH").Err == nil
+		})
+	})
 }
