@@ -596,21 +596,28 @@ func TestChangeThatOnlyTheOldMetadataGroupCommits(t *testing.T) {
 	})
 }
 
+// missReplicate has a node rebuild the metadata group alone, from a map that lacks a REPLICATE.
+// The rebuilt group is idle afterwards.
+func missReplicate(t *testing.T, c *Cluster, stale, moved, master int) {
+	t.Helper()
+	c.Isolate(stale)
+	replicateSoon(t, c, moved, master)
+	c.rebuildMeta(t, stale)
+	await(t, "the others are marked as failed", func() bool {
+		return c.all(func(h int) bool {
+			return h == stale || c.Node(stale).Map().Node(c.Node(h).Self()).Failed
+		})
+	})
+}
+
 // A node asks to return to a rebuilt map, whose leader is slow to answer. Meanwhile the old
 // metadata group moves it to another master. The request that is under way must not undo that.
 func TestReplicateWhileANodeAsksToReturn(t *testing.T) {
 	bare(t, 5, func(t *testing.T, c *Cluster) {
 		masterAndSpares(t, c)
 		followers := c.allBut(0, metaLeader(c))
-		stale, moved, first := followers[0], followers[1], followers[2]
-		c.Isolate(stale)
-		replicateSoon(t, c, moved, first)
-		c.rebuildMeta(t, stale)
-		for _, h := range c.allBut(stale) {
-			await(t, "the marks, after which the rebuilt group is idle", func() bool {
-				return c.Node(stale).Map().Node(c.Node(h).Self()).Failed
-			})
-		}
+		stale, moved := followers[0], followers[1]
+		missReplicate(t, c, stale, moved, followers[2])
 		var asked atomic.Bool
 		answers := make(chan struct{})
 		c.hosts[stale].disk.SetFault(func(what, _ string) error {
@@ -630,5 +637,30 @@ func TestReplicateWhileANodeAsksToReturn(t *testing.T) {
 		if groupOf(c, moved) != groupOf(c, 0) {
 			t.Error("REPLICATE has answered OK, and was undone")
 		}
+	})
+}
+
+// The first call of such a node gets no answer. Meanwhile it is sent back to the master with which
+// the rebuilt map has it, and follows that map. It must not go on asking the other nodes.
+func TestReplicateBackWhileANodeAsksToReturn(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		masterAndSpares(t, c)
+		followers := c.allBut(0, metaLeader(c))
+		stale, moved, other := followers[0], followers[1], followers[2]
+		replicateSoon(t, c, moved, 0)
+		settled(t, c)
+		missReplicate(t, c, stale, moved, other)
+		c.Net.HealBoth(c.Name(stale), c.Name(moved))
+		c.Net.DropDials(c.Name(moved), c.Name(stale), busPort)
+		time.Sleep(3 * time.Second) // it has got the map, and its call takes five seconds
+		do(t, c, moved, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
+		for _, h := range c.allBut(stale, moved) {
+			c.Net.HealBoth(c.Name(stale), c.Name(h))
+		}
+		if Until(20*time.Second, func() bool { return groupOf(c, moved) != groupOf(c, 0) }) {
+			t.Error("REPLICATE has answered OK, and was undone")
+		}
+		c.Net.HealAll()
+		sees(t, c, stale, "afterwards", c.allBut()...)
 	})
 }

@@ -690,6 +690,9 @@ func (ms *membership) returnTo(now, m *slotmap.Map) {
 		return
 	}
 	for _, node := range failedLast(m.Nodes()) {
+		if !ms.topology.lacksThisNode(ms.topology.Map(), m) {
+			return // it may be in the group that m has it in, and the request would take it out
+		}
 		next, err := ms.askReturn(node.BusAddr(), body)
 		switch own := ms.topology.Map(); {
 		case err == nil && next.Version < m.Version: // the peer is still in the old group
