@@ -342,3 +342,35 @@ func TestRebuildBesideADiskThatHangs(t *testing.T) {
 		sees(t, c, by, "afterwards", by, stuck)
 	}, "--cluster-require-full-coverage", "no")
 }
+
+// The same, but the disk hangs with the leader's snapshot, which does not count as a stall.
+func TestRebuildBesideASnapshotThatHangs(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		leader := metaLeader(c)
+		stuck, by := (leader+1)%5, (leader+2)%5
+		c.Kill(stuck)
+		for range 650 { // two entries each
+			do(t, c, leader, "FUNCTION", "FLUSH")
+		}
+		time.Sleep(5 * time.Second) // the leader takes a snapshot
+		var sent atomic.Bool
+		over := make(chan struct{})
+		resume := sync.OnceFunc(func() { close(over) })
+		defer resume()
+		c.hosts[stuck].disk.SetFault(func(what, name string) error {
+			if what == "snapshot" && strings.HasPrefix(name, "meta") {
+				sent.Store(true)
+			}
+			if sent.Load() {
+				<-over
+			}
+			return nil
+		})
+		back(t, c, stuck)
+		await(t, "a snapshot is sent", sent.Load)
+		c.Kill(c.allBut(stuck, by)...)
+		c.rebuildMeta(t, by)
+		resume()
+		sees(t, c, by, "afterwards", by, stuck)
+	}, "--cluster-require-full-coverage", "no")
+}

@@ -200,9 +200,12 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 }
 
 // heardLeader returns the leader that a member knows, unless that one has long been silent: Raft
-// does not notice a loss while it waits for the disk.
+// does not notice a loss while it waits for the disk. A leader hears no leader, and truncates its
+// log on a good disk too, so there only a stall counts.
 func (ms *membership) heardLeader(member *metaraft.Member) string {
-	if r := member.Replica(); r.Stalled() && r.LeaderSilence() > leaderlessChecks*ms.nodeTimeout() {
+	r := member.Replica()
+	stuck := r.Stalled() || r.MayBeStuck() && !r.IsLeader()
+	if stuck && r.LeaderSilence() > leaderlessChecks*ms.nodeTimeout() {
 		return ""
 	}
 	return member.Leader()
