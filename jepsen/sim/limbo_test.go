@@ -608,3 +608,29 @@ func TestJoinThatWasNotedByAFailedWrite(t *testing.T) {
 		})
 	})
 }
+
+// A join is refused, and the joiner's disk has filled since it noted the request. When there is
+// room again, it is not joining any more: another node can join it.
+func TestJoinIsRefusedOnAFullDisk(t *testing.T) {
+	bare(t, 4, func(t *testing.T, c *Cluster) {
+		const contact, full, third = 0, 2, 3
+		for _, h := range []int{contact, full} {
+			do(t, c, h, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		}
+		do(t, c, full, "SET", "a", "1")
+		meet(t, c, 1, contact)
+		together(t, c, 2, 1, contact)
+		disk := c.hosts[full].disk
+		disk.SetFault(func(what, _ string) error {
+			if file, _ := disk.LoadConfig(); what == "config" &&
+				strings.Contains(string(file), "joincluster") {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		refused(t, c, full, "has keys in it", "CLUSTER", "MEET", c.IP(contact), "7000")
+		disk.SetFault(nil)
+		meet(t, c, third, full)
+		together(t, c, 2, third, full)
+	})
+}

@@ -128,11 +128,20 @@ func (i *identity) isJoining() bool { return i.record().JoinCluster != "" }
 
 // noteJoin notes in the config file that another cluster may have added this node already, so that
 // neither a lost answer nor a crash can leave it between two clusters. An empty j clears the note.
+// That holds even if the write fails: a note that stays in the file only makes a start ask again.
 func (i *identity) noteJoin(j openJoin) error {
 	if reflect.DeepEqual(i.record().openJoin, j) {
 		return nil
 	}
-	return i.amend(func(r *record) { r.openJoin = j })
+	err := i.amend(func(r *record) { r.openJoin = j })
+	if err != nil && j.JoinCluster == "" {
+		i.mu.lock()
+		defer i.mu.unlock()
+		cleared := *i.record()
+		cleared.openJoin = j
+		i.current.Store(&cleared)
+	}
+	return err
 }
 
 // makeFinal writes a provisional incarnation to the files. After that the data directory of the

@@ -482,16 +482,16 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	// its founder that was reset takes it for ended, and may be a member all the same.
 	ended := pending != them.Cluster && slices.Contains(them.EndedClusters, pending)
 	open := pending != "" && !ended
-	if !open { // a note that stayed would keep the level, and block changes after the next start
-		if err := ms.identity.noteJoin(openJoin{}); err != nil {
-			return false, err
-		}
-	}
 	defer func() {
 		if !open {
 			ms.topology.allowChanges()
 		}
 	}()
+	if !open { // a note that stayed would keep the level, and block changes after the next start
+		if err := ms.identity.noteJoin(openJoin{}); err != nil {
+			return false, err
+		}
+	}
 	if err := ms.topology.blockChanges(ctx); err != nil {
 		return false, err
 	}
