@@ -634,3 +634,36 @@ func TestJoinIsRefusedOnAFullDisk(t *testing.T) {
 		together(t, c, 2, third, full)
 	})
 }
+
+// The request of a node with an older build is lost, and then the cluster's level rises. It can
+// never be added now, so its join is over.
+func TestJoinEndsWhenTheLevelRises(t *testing.T) {
+	bare(t, 3, func(t *testing.T, c *Cluster) {
+		const contact, joiner = 0, 2
+		restart := func(newest slotmap.Level, hosts ...int) {
+			c.Kill(hosts...)
+			for _, h := range hosts {
+				c.hosts[h].newest = newest
+			}
+			back(t, c, hosts...)
+		}
+		restart(slotmap.LevelFirst, c.allBut()...)
+		meet(t, c, 1, contact)
+		together(t, c, 2, 1, contact)
+		c.Net.Delay(c.Name(joiner), c.Name(contact), 100*time.Millisecond) // longer than a poll
+		meet(t, c, joiner, contact)
+		await(t, "the request is on its way", func() bool {
+			file, _ := c.hosts[joiner].disk.LoadConfig()
+			return strings.Contains(string(file), "joincluster")
+		})
+		c.Isolate(joiner)
+		restart(slotmap.LevelFirst, joiner) // it cannot tell any more whether it has sent it
+		restart(slotmap.NewestLevel, 1, contact)
+		await(t, "the level rises", func() bool { return c.level() == slotmap.NewestLevel })
+		refused(t, c, joiner, "joining", "CLUSTER", "BUMPEPOCH")
+		c.Net.HealAll()
+		await(t, "the node takes changes", func() bool {
+			return c.Call(joiner, "CLUSTER", "BUMPEPOCH").Err == nil
+		})
+	})
+}

@@ -519,6 +519,10 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 		return false, errors.New("the level is about to rise")
 	}
 	if err := checkJoinLevels(ms.nodeInfo(), them); err != nil {
+		if errors.Is(err, slotmap.ErrLevel) && !them.Listed { // no earlier request can add it now
+			open = false
+			return false, errors.Join(ms.identity.noteJoin(openJoin{}), err)
+		}
 		return false, err
 	}
 	if err := ms.checkOpenCluster(them); err != nil && !open {
