@@ -619,16 +619,16 @@ func (ms *membership) finishJoining() {
 		if j.JoinCluster == "" {
 			return
 		}
+		contacts := append([]string{j.Joining}, j.JoinPeers...)
+		addr := contacts[turn%len(contacts)]
+		if addr == j.Joining {
+			pause = min(2*pause, maxJoinRetry)
+		}
 		// A node that has asked adds no other. So the note is from a write that failed, or was not
 		// cleared for lack of space.
 		if m := ms.topology.Map(); len(m.Nodes()) > 1 && m.ClusterID != j.JoinCluster {
 			_ = ms.giveUpJoin(ms.ctx) // the next turn shows whether that has worked
 			continue
-		}
-		contacts := append([]string{j.Joining}, j.JoinPeers...)
-		addr := contacts[turn%len(contacts)]
-		if addr == j.Joining {
-			pause = min(2*pause, maxJoinRetry)
 		}
 		ctx, cancel := context.WithTimeout(ms.ctx, joinCallTimeout)
 		_, err := ms.meetOnceAsJoiner(ctx, addr)
