@@ -117,6 +117,7 @@ func TestEmptyOriginWaitsBesideAWitnessThatHasCutItsLog(t *testing.T) {
 				if Until(time.Minute, func() bool { return c.Master(0) >= 0 }) {
 					t.Fatal("the group has begun without keys")
 				}
+				refused(t, c, empty, "is being rebuilt from this node", "CLUSTER", "FAILOVER", "TAKEOVER")
 				if want == "" {
 					c.Kill(l.witness)
 					c.rebuildMetaIfLost(t, empty)

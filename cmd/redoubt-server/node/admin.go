@@ -81,7 +81,8 @@ func clientError(err error) error {
 		_, text, _ := strings.Cut(err.Error(), slotmap.ErrLibrary.Error()+": ")
 		return replyError("ERR " + text)
 	case errors.Is(err, metaraft.ErrNoLeader):
-		return fmt.Errorf("ERR %w: start the nodes that are down; CLUSTER GROUPS lists the voters", err)
+		return fmt.Errorf("ERR %w: start the nodes that are down; CLUSTER GROUPS lists the voters. "+
+			"If most of those are gone for good, see CLUSTER REBUILD-METADATA", err)
 	}
 	return fmt.Errorf("ERR %w", err)
 }

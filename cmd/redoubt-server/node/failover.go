@@ -16,8 +16,11 @@ import (
 // Failover implements CLUSTER FAILOVER: leadership is handed to this node.
 func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error {
 	g := ad.shard.group.Load()
-	if g == nil && mode == cluster.FailoverTakeover { // it has just started, or is being forgotten
-		return ad.refuseTakeover(errNoGroup)
+	if g == nil && mode == cluster.FailoverTakeover {
+		if ad.groups.originWaits.Load() {
+			return errRebuilds
+		}
+		return ad.refuseTakeover(errNoGroup) // it has just started, or is being forgotten
 	}
 	if g == nil || g.Leading() && g.Held() == 0 {
 		return replyError(cluster.ErrFailoverMaster)
