@@ -28,6 +28,10 @@ import (
 // A new leader's map may be stale. So it adds, promotes and removes no server until it has a map
 // from after its election (upToDate).
 //
+// A member that has moved to another group may be elected until it is removed, and serves no client
+// then. So it does not wait for such a map before it hands over, nor for a member that stays: one
+// that is being forgotten can serve meanwhile (heirs).
+//
 // Witnesses must not be a majority of the voters: they keep only what some data member lacks, so
 // every majority needs a data member. If a step would break that rule, or an older build has, a
 // witness is removed first.
@@ -76,13 +80,16 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 		w.placed = false // the map is about to name one
 	}
 	s := nextStep(g.opt.ServerID, c, w, peers)
-	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
+	if r.tooEarly(s, m) {
+		s = w.handOverIfMoved(g.opt.ServerID, c, peers)
+	}
+	if s.kind == stepNone || !r.config.start() {
 		return
 	}
 	r.wg.Go(func() {
 		defer r.config.finish()
 		if s.kind == stepTransfer {
-			g.transferIfReady(ctx, w.data, func(to string) {
+			g.transferIfReady(ctx, w.heirs(g.opt.ServerID), func(to string) {
 				g.log.Info("this node leaves its group: handing over", "to", to)
 			})
 			return
@@ -213,6 +220,7 @@ type wanted struct {
 	data    []string
 	witness string   // "" none
 	leaving []string // servers of nodes that are being forgotten
+	listed  []string // those of leaving that are still data members in the map
 
 	nodes     map[string]bool // both server ids of every node in the map: these may come back
 	placed    bool            // the map names a witness, or will not place one
@@ -230,7 +238,7 @@ func want(m *slotmap.Map, id slotmap.GroupID) (wanted, bool) {
 		switch n := m.Node(member); {
 		case n == nil:
 		case n.Leaving:
-			w.leaving = append(w.leaving, n.ServerID())
+			w.leaving, w.listed = append(w.leaving, n.ServerID()), append(w.listed, n.ServerID())
 		default:
 			w.data = append(w.data, n.ServerID())
 		}
@@ -458,7 +466,7 @@ func wantedStep(
 		}
 	}
 	if !slices.Contains(wantedIDs, self) {
-		return handOver(in, w.data, peers)
+		return handOver(in, w.heirs(self), peers)
 	}
 	return step{}
 }
@@ -624,6 +632,33 @@ func catchingUp(in map[string]bool, data []string, peers map[string]peerState) b
 		}
 	}
 	return false
+}
+
+// hasMoved reports whether the map no longer has a server among the group's data members.
+func (w *wanted) hasMoved(id string) bool {
+	return !slices.Contains(w.data, id) && !slices.Contains(w.listed, id)
+}
+
+// heirs lists the members to which a leader that must go may hand over, those that stay first.
+func (w *wanted) heirs(self string) []string {
+	if w.hasMoved(self) {
+		return slices.Concat(w.data, w.listed)
+	}
+	return w.data
+}
+
+// handOverIfMoved is what a leader does in place of a step that has to wait for a newer map.
+func (w *wanted) handOverIfMoved(
+	self string, have replica.Configuration, peers map[string]peerState,
+) step {
+	if !w.hasMoved(self) {
+		return step{}
+	}
+	in := make(map[string]bool)
+	for _, s := range have.Servers {
+		in[s.ID] = s.Voter
+	}
+	return handOver(in, w.heirs(self), peers)
 }
 
 // handOver names the data member that takes over from a leader that must go.

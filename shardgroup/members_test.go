@@ -161,6 +161,12 @@ func TestNextStep(t *testing.T) {
 			map[string]peerState{"b": {alive: true, lag: 9}, "c": up}, step{stepTransfer, "c"}},
 		{"a leader that must go waits for somebody", servers(v("a", "b")), wanted{data: v("b")},
 			map[string]peerState{"b": dead}, step{}},
+		{"one that has moved away hands over to a forgotten member", servers(v("a", "b"), "c"),
+			wanted{data: v("c"), leaving: v("b"), listed: v("b")},
+			map[string]peerState{"b": up, "c": behind}, step{stepTransfer, "b"}},
+		{"a forgotten one does not", servers(v("a", "b"), "c"),
+			wanted{data: v("c"), leaving: v("a", "b"), listed: v("a", "b")},
+			map[string]peerState{"b": up, "c": behind}, step{}},
 	} {
 		if got := nextStep("a", c.have, c.want, c.peers); got != c.step {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.step)

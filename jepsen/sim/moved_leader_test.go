@@ -1,0 +1,90 @@
+package sim
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// A replica that has moved to another group keeps its vote for a while, and may be elected in its
+// former group. It serves no client there, so it has to hand over to any member that can.
+
+// The replica is elected while its master is down, and the metadata group has no majority. It
+// cannot change the group's members then. The master comes back, and serves.
+func TestMovedReplicaHandsOverWithoutMetadata(t *testing.T) {
+	simulate(t, 8, 4, func(t *testing.T, c *Cluster) {
+		master, replica, witness := groupWithFewMetaVotes(t, c)
+		group, key := groupOf(c, master), keyOf(c.firstSlot(master))
+		other := slices.IndexFunc([]int{0, 1, 2, 3}, func(h int) bool { // REPLICATE waits for a witness
+			return h != master && c.witnessOf(h, groupOf(c, h)) != replica
+		})
+		do(t, c, master, "SET", key, "v")
+		c.Kill(master)
+		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(other).Self()))
+		await(t, "the witness is not wanted", func() bool { return c.witnessOf(replica, group) < 0 })
+		c.Kill(c.allBut(replica, witness)...)
+		await(t, "the replica leads", func() bool {
+			return c.leads(replica, node.Leadership{Group: group})
+		})
+		back(t, c, master)
+		wantServedAgain(t, c, master, key)
+	})
+}
+
+// groupWithFewMetaVotes returns the hosts of a group that have no majority in the metadata group,
+// and whose master does not lead that. Host i is a master, and host i+4 its replica.
+func groupWithFewMetaVotes(t *testing.T, c *Cluster) (master, replica, witness int) {
+	t.Helper()
+	voters := c.Node(metaLeader(c)).MetaVoters()
+	isLearner := func(h int) bool { return !slices.Contains(voters, c.Node(h).Self()) }
+	for master := range 4 {
+		hosts := []int{master, master + 4, c.witnessOf(master, groupOf(c, master))}
+		if master != metaLeader(c) && slices.ContainsFunc(hosts, isLearner) {
+			return hosts[0], hosts[1], hosts[2]
+		}
+	}
+	t.Fatalf("the metadata voters are %v", voters)
+	return 0, 0, 0
+}
+
+// A group goes to a new node, which copies the keys for a minute. Meanwhile the replica is moved
+// away, and the master is being forgotten. The master restarts, and serves until the copy is done.
+func TestMovedReplicaHandsOverToALeavingMaster(t *testing.T) {
+	bare(t, 5, func(t *testing.T, c *Cluster) {
+		const master, replica, fresh, other = 0, 1, 2, 3
+		masterAndSpares(t, c)
+		replicateSoon(t, c, replica, master)
+		settled(t, c)
+		setKilobytes(t, c, master, 2000)
+		do(t, c, master, "SET", "k", "v")
+		id, group := c.Node(master).Self(), groupOf(c, master)
+		for _, h := range c.allBut(fresh) {
+			c.Net.Narrow(c.Name(h), c.Name(fresh), 30_000)
+		}
+		replicateSoon(t, c, fresh, master)
+		replicateSoon(t, c, replica, other)
+		refused(t, c, other, "the work goes on", "CLUSTER", "FORGET", string(id))
+		c.Kill(master)
+		await(t, "the replica leads", func() bool {
+			return c.leads(replica, node.Leadership{Group: group})
+		})
+		back(t, c, master)
+		wantServedAgain(t, c, master, "k")
+		if !Until(5*time.Minute, func() bool { return c.Node(other).Map().Node(id) == nil }) {
+			t.Fatal("the master is not forgotten")
+		}
+		wantServedAgain(t, c, fresh, "k")
+	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
+}
+
+// wantServedAgain checks that a host soon serves a key that was set to "v".
+func wantServedAgain(t *testing.T, c *Cluster, host int, key string) {
+	t.Helper()
+	if !Until(10*time.Second, func() bool { return c.Call(host, "GET", key).Value.String() == "v" }) {
+		t.Fatalf("GET: %v; host %d serves the slot", c.Call(host, "GET", key).Err,
+			c.Master(slotmap.KeySlot([]byte(key))))
+	}
+}
