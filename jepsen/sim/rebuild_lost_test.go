@@ -322,6 +322,33 @@ func TestRebuildWaitsForItsDisk(t *testing.T) {
 	}
 }
 
+// The disk holds a rebuild up for less than a second. That is enough for voters that are started
+// meanwhile to elect a leader, and to commit changes.
+func TestRebuildIsHeldUpForAnElection(t *testing.T) {
+	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
+		by, lost := 0, []int{2, 3, 4}
+		c.Kill(lost...)
+		await(t, "no leader", func() bool {
+			return c.all(func(h int) bool { return c.Node(h).MetaLeader() == "" })
+		})
+		var waits atomic.Bool
+		c.hosts[by].disk.SetFault(func(what, _ string) error {
+			if what == "group" { // the new metadata group's store is made
+				waits.Store(true)
+				time.Sleep(800 * time.Millisecond)
+			}
+			return nil
+		})
+		answer := make(chan error, 1)
+		go func() { answer <- c.Call(by, "CLUSTER", rebuildMetadata).Err }()
+		await(t, "the rebuild waits for the disk", waits.Load)
+		back(t, c, lost...)
+		if <-answer == nil {
+			t.Error("the rebuild is not refused")
+		}
+	})
+}
+
 // A survivor's disk hangs with an entry of the lost leader, so its Raft member never notices the
 // loss. That must not prevent a rebuild on another node.
 func TestRebuildBesideADiskThatHangs(t *testing.T) {

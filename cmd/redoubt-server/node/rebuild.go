@@ -14,6 +14,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -340,8 +341,9 @@ const metaLeaderTime = time.Second
 // need a new connection: four round trips, and a second more if the first packet is lost.
 const survivorTimeout = 3 * time.Second
 
-// maxAnswerAge is how long a rebuild goes by the nodes' positions without asking again.
-const maxAnswerAge = time.Second
+// maxAnswerAge is how long a rebuild goes by the nodes' positions without asking again. A voter
+// that is started meanwhile grants no vote for as long.
+const maxAnswerAge = replica.ElectionFloor
 
 // rebuildTimeout allows twice for the silence of lost nodes, for each of the two maps, and for the
 // rest.
