@@ -72,6 +72,30 @@ func TestOldMapTakesNobodyIn(t *testing.T) {
 	})
 }
 
+// Nor does it take anybody out: by a newer map that node may be a member, and the only other copy.
+func TestOldMapTakesNobodyOut(t *testing.T) {
+	inBubble(t, "a b c d", func(t *testing.T, g *trio) {
+		heir, moves := g.followers()[0], g.followers()[1]
+		g.cutOff.Store(true)
+		if err := g.leader().replica.Transfer(t.Context(), slotmap.ServerID(heir.node, "1")); err != nil {
+			t.Fatal(err)
+		}
+		g.until("another leader", func() bool { return g.leader() == heir })
+		synctest.Wait() // the leader before it looks at the map no more
+		g.mu.Lock()
+		m := mustApply(t, g.topology, slotmap.AddNode(slotmap.Node{ID: "e", Incarnation: "1"},
+			slotmap.Group{ID: "of e"}, nil, 0, 0))
+		g.topology = mustApply(t, m, slotmap.MoveNode(moves.node, "of e"))
+		g.mu.Unlock()
+		time.Sleep(5 * time.Second) // virtual: the leader does its duties many times by the old map
+		if c := heir.replica.Configuration(); c.Voters() != 4 {
+			t.Errorf("it has taken somebody out: %+v", c.Servers)
+		}
+		g.cutOff.Store(false)
+		g.until("the node is out", func() bool { return heir.replica.Configuration().Voters() == 3 })
+	})
+}
+
 // By a new leader's old map a node that had left the group is a member again. It has moved away
 // once more since, and still has a vote. The leader does not tell the metadata group that it may be
 // forgotten.

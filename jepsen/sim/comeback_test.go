@@ -83,9 +83,9 @@ func TestFounderIsCutOffAsItComesBack(t *testing.T) {
 	}
 }
 
-// TestOldMapsTakeNobodyOut: all nodes come back with maps that do not know the newest replicas yet.
-// Whoever leads then by such a map must not take them out, for they would delete their copies.
-func TestOldMapsTakeNobodyOut(t *testing.T) {
+// All nodes die right after the replicas have joined. The first write after their return must have
+// a second copy.
+func TestNewReplicasSurviveADeathOfAll(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		c.KillAll()
 		for i := range c.hosts {
