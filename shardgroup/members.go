@@ -20,17 +20,13 @@ import (
 //  2. A new data member comes in as a learner, and gets a vote when it has caught up and answers.
 //  3. So does the witness, as soon as the data members that vote are even in number.
 //  4. A member that is not wanted any more is removed when the group can spare its vote.
-//  5. A leader that is not wanted itself hands over first.
+//  5. A leader that is not wanted itself hands over first. See also moved_leader.go.
 //
 // Step 4 may wait for the votes of steps 2 and 3. learners.go tells when a learner may vote, and
 // how long a silent one is waited for; silent_witness.go, when another witness is asked for.
 //
 // A new leader's map may be stale. So it adds, promotes and removes no server until it has a map
 // from after its election (upToDate).
-//
-// A member that has moved to another group may be elected until it is removed, and serves no client
-// then. So it does not wait for such a map before it hands over, nor for a member that stays: one
-// that is being forgotten can serve meanwhile (heirs).
 //
 // Witnesses must not be a majority of the voters: they keep only what some data member lacks, so
 // every majority needs a data member. If a step would break that rule, or an older build has, a
@@ -80,8 +76,8 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 		w.placed = false // the map is about to name one
 	}
 	s := nextStep(g.opt.ServerID, c, w, peers)
-	if r.tooEarly(s, m) {
-		s = w.handOverIfMoved(g.opt.ServerID, c, peers)
+	if s.kind == stepNone || r.tooEarly(s, m) {
+		s = w.stepIfMoved(m, g.opt.ServerID, c, peers)
 	}
 	if s.kind == stepNone || !r.config.start() {
 		return
@@ -92,6 +88,10 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 			g.transferIfReady(ctx, w.heirs(g.opt.ServerID), func(to string) {
 				g.log.Info("this node leaves its group: handing over", "to", to)
 			})
+			return
+		}
+		if s.kind == stepDetour {
+			g.detour(ctx, s.server)
 			return
 		}
 		if r.waitsForApplying(ctx, s) {
@@ -202,11 +202,12 @@ const (
 	stepPromote           // learner to voter
 	stepRemove            // take out
 	stepTransfer          // this leader must go: the server, or a quicker one, takes over
+	stepDetour            // the same, but the server only passes the leadership on
 )
 
 // String is how logs name the kind.
 func (k stepKind) String() string {
-	return [...]string{"none", "add learner", "promote", "remove", "hand over"}[k]
+	return [...]string{"none", "add learner", "promote", "remove", "hand over", "detour"}[k]
 }
 
 // step is the next thing a leader does to its group's configuration.
@@ -632,33 +633,6 @@ func catchingUp(in map[string]bool, data []string, peers map[string]peerState) b
 		}
 	}
 	return false
-}
-
-// hasMoved reports whether the map no longer has a server among the group's data members.
-func (w *wanted) hasMoved(id string) bool {
-	return !slices.Contains(w.data, id) && !slices.Contains(w.listed, id)
-}
-
-// heirs lists the members to which a leader that must go may hand over, those that stay first.
-func (w *wanted) heirs(self string) []string {
-	if w.hasMoved(self) {
-		return slices.Concat(w.data, w.listed)
-	}
-	return w.data
-}
-
-// handOverIfMoved is what a leader does in place of a step that has to wait for a newer map.
-func (w *wanted) handOverIfMoved(
-	self string, have replica.Configuration, peers map[string]peerState,
-) step {
-	if !w.hasMoved(self) {
-		return step{}
-	}
-	in := make(map[string]bool)
-	for _, s := range have.Servers {
-		in[s.ID] = s.Voter
-	}
-	return handOver(in, w.heirs(self), peers)
 }
 
 // handOver names the data member that takes over from a leader that must go.

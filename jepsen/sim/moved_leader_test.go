@@ -18,12 +18,9 @@ func TestMovedReplicaHandsOverWithoutMetadata(t *testing.T) {
 	simulate(t, 8, 4, func(t *testing.T, c *Cluster) {
 		master, replica, witness := groupWithFewMetaVotes(t, c)
 		group, key := groupOf(c, master), keyOf(c.firstSlot(master))
-		other := slices.IndexFunc([]int{0, 1, 2, 3}, func(h int) bool { // REPLICATE waits for a witness
-			return h != master && c.witnessOf(h, groupOf(c, h)) != replica
-		})
 		do(t, c, master, "SET", key, "v")
 		c.Kill(master)
-		do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(other).Self()))
+		moveAway(t, c, replica, master)
 		await(t, "the witness is not wanted", func() bool { return c.witnessOf(replica, group) < 0 })
 		c.Kill(c.allBut(replica, witness)...)
 		await(t, "the replica leads", func() bool {
@@ -78,6 +75,40 @@ func TestMovedReplicaHandsOverToALeavingMaster(t *testing.T) {
 		}
 		wantServedAgain(t, c, fresh, "k")
 	}, "--raft-snapshot-entries", "100", "--raft-trailing-entries", "10")
+}
+
+// The master comes back while its link to the elected replica is cut. It serves with the witness.
+func TestMovedReplicaCannotReachTheMaster(t *testing.T) {
+	simulate(t, 8, 4, func(t *testing.T, c *Cluster) {
+		master, replica, _ := groupWithFewMetaVotes(t, c)
+		group, key := groupOf(c, master), keyOf(c.firstSlot(master))
+		do(t, c, master, "SET", key, "v")
+		c.Kill(master)
+		moveAway(t, c, replica, master)
+		leads := func() bool { return c.leads(replica, node.Leadership{Group: group}) }
+		await(t, "the replica leads", leads)
+		await(t, "the master is marked as failed", func() bool {
+			m := c.Node(replica).Map()
+			return m.Node(m.Group(group).Members[0]).Failed
+		})
+		await(t, "the replica leads", leads)
+		if Until(20*time.Second, func() bool { return !leads() }) {
+			t.Error("the replica gives way, though no member could serve")
+		}
+		c.Net.CutBoth(c.Name(master), c.Name(replica))
+		back(t, c, master)
+		wantServedAgain(t, c, master, key)
+		do(t, c, master, "SET", key, "w")
+	})
+}
+
+// moveAway sends the replica to another of the first four hosts than its master.
+func moveAway(t *testing.T, c *Cluster, replica, master int) {
+	t.Helper()
+	other := slices.IndexFunc([]int{0, 1, 2, 3}, func(h int) bool { // REPLICATE waits for a witness
+		return h != master && c.witnessOf(h, groupOf(c, h)) != replica
+	})
+	do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(other).Self()))
 }
 
 // wantServedAgain checks that a host soon serves a key that was set to "v".
