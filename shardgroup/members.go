@@ -84,22 +84,18 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	}
 	r.wg.Go(func() {
 		defer r.config.finish()
-		if s.kind == stepTransfer {
-			g.transferIfReady(ctx, w.heirs(g.opt.ServerID), func(to string) {
+		switch {
+		case s.kind == stepTransfer:
+			g.transferIfReady(ctx, w.candidates(g.opt.ServerID), func(to string) {
 				g.log.Info("this node leaves its group: handing over", "to", to)
 			})
-			return
-		}
-		if s.kind == stepDetour {
-			g.detour(ctx, s.server)
-			return
-		}
-		if r.waitsForApplying(ctx, s) {
-			return
-		}
-		if err := g.takeStep(ctx, s); err != nil {
-			g.log.Warn("a membership change failed", "change", s.kind, "server", s.server, "error",
-				err)
+		case s.kind == stepDetour:
+			r.detour(ctx, s.server)
+		case !r.waitsForApplying(ctx, s):
+			if err := g.takeStep(ctx, s); err != nil {
+				g.log.Warn("a membership change failed", "change", s.kind, "server", s.server,
+					"error", err)
+			}
 		}
 	})
 }
@@ -221,7 +217,8 @@ type wanted struct {
 	data    []string
 	witness string   // "" none
 	leaving []string // servers of nodes that are being forgotten
-	listed  []string // those of leaving that are still data members in the map
+	// leavingMembers are those of leaving that the map still lists as members, not as former ones.
+	leavingMembers []string
 
 	nodes     map[string]bool // both server ids of every node in the map: these may come back
 	placed    bool            // the map names a witness, or will not place one
@@ -239,7 +236,8 @@ func want(m *slotmap.Map, id slotmap.GroupID) (wanted, bool) {
 		switch n := m.Node(member); {
 		case n == nil:
 		case n.Leaving:
-			w.leaving, w.listed = append(w.leaving, n.ServerID()), append(w.listed, n.ServerID())
+			w.leaving = append(w.leaving, n.ServerID())
+			w.leavingMembers = append(w.leavingMembers, n.ServerID())
 		default:
 			w.data = append(w.data, n.ServerID())
 		}
@@ -467,7 +465,7 @@ func wantedStep(
 		}
 	}
 	if !slices.Contains(wantedIDs, self) {
-		return handOver(in, w.heirs(self), peers)
+		return handOver(in, w.data, peers)
 	}
 	return step{}
 }
@@ -635,11 +633,11 @@ func catchingUp(in map[string]bool, data []string, peers map[string]peerState) b
 	return false
 }
 
-// handOver names the data member that takes over from a leader that must go.
-func handOver(in map[string]bool, data []string, peers map[string]peerState) step {
+// handOver names the candidate that takes over from a leader that must go.
+func handOver(in map[string]bool, candidates []string, peers map[string]peerState) step {
 	best := step{}
 	var lag uint64
-	for _, id := range data {
+	for _, id := range candidates {
 		if p := peers[id]; in[id] && p.alive && (best.kind == stepNone || p.lag < lag) {
 			best, lag = step{stepTransfer, id}, p.lag
 		}

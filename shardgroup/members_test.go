@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 func servers(voters []string, learners ...string) replica.Configuration {
@@ -161,14 +162,44 @@ func TestNextStep(t *testing.T) {
 			map[string]peerState{"b": {alive: true, lag: 9}, "c": up}, step{stepTransfer, "c"}},
 		{"a leader that must go waits for somebody", servers(v("a", "b")), wanted{data: v("b")},
 			map[string]peerState{"b": dead}, step{}},
-		{"one that has moved away hands over to a forgotten member", servers(v("a", "b"), "c"),
-			wanted{data: v("c"), leaving: v("b"), listed: v("b")},
-			map[string]peerState{"b": up, "c": behind}, step{stepTransfer, "b"}},
-		{"a forgotten one does not", servers(v("a", "b"), "c"),
-			wanted{data: v("c"), leaving: v("a", "b"), listed: v("a", "b")},
-			map[string]peerState{"b": up, "c": behind}, step{}},
 	} {
 		if got := nextStep("a", c.have, c.want, c.peers); got != c.step {
+			t.Errorf("%s: got %+v, want %+v", c.name, got, c.step)
+		}
+	}
+}
+
+// The leader is a. Members b and c stay, l is being forgotten, f is marked as failed.
+func TestStepIfMoved(t *testing.T) {
+	m := mustApply(t, mapOf(t, []string{"b", "c", "f", "l"}), slotmap.SetHealth("f", true))
+	up, dead := peerState{alive: true}, peerState{dead: true}
+	v := func(ids ...string) []string { return ids }
+	type peers = map[string]peerState
+	for _, c := range []struct {
+		name  string
+		have  replica.Configuration
+		want  wanted
+		peers peers
+		step  step
+	}{
+		{"to a member", servers(v("a", "b")), wanted{data: v("b")}, peers{"b": up},
+			step{stepTransfer, "b"}},
+		{"to a forgotten one", servers(v("a", "l"), "c"), wanted{data: v("c"), leavingMembers: v("l")},
+			peers{"l": up, "c": up}, step{stepTransfer, "l"}},
+		{"not if it is being forgotten itself", servers(v("a", "l"), "c"),
+			wanted{data: v("c"), leavingMembers: v("a", "l")}, peers{"l": up, "c": up}, step{}},
+		{"by way of the witness", servers(v("a", "b", "w")), wanted{data: v("b")},
+			peers{"b": dead, "w": up}, step{stepDetour, "w"}},
+		{"not before the member is dead", servers(v("a", "b", "w")), wanted{data: v("b")},
+			peers{"w": up}, step{}},
+		{"not for a failed member", servers(v("a", "f", "w")), wanted{data: v("f")},
+			peers{"f": dead, "w": up}, step{}},
+		{"not during a copy", servers(v("a", "b", "w"), "c"), wanted{data: v("b", "c")},
+			peers{"b": dead, "c": {copying: true}, "w": up}, step{}},
+		{"not to a dead witness", servers(v("a", "b", "w")), wanted{data: v("b")},
+			peers{"a": up, "b": dead, "w": dead}, step{}},
+	} {
+		if got := c.want.stepIfMoved(m, "a", c.have, c.peers); got != c.step {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.step)
 		}
 	}

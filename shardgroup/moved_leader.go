@@ -2,7 +2,9 @@ package shardgroup
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -13,22 +15,23 @@ import (
 // leader that must go:
 //
 //   - it does not wait for a map from after its election, which takes a metadata leader;
-//   - it also hands over to a member that is being forgotten, which can serve meanwhile (heirs);
-//   - if it hears no heir, but the map shows one without a fault, their link may be cut. Then it
-//     hands over to any other voter, such as the witness, which passes the leadership on (detour).
-//     If that one does not reach the heir either, the next attempt comes a node time-out later.
+//   - it also hands over to a member that is being forgotten, which can serve meanwhile;
+//   - if it hears none of those candidates, but the map shows one without a fault, their link may
+//     be cut. Then it hands over to any other voter, once in a node time-out (detour). That one
+//     passes the leadership on. A witness takes care not to give it back at once (leadAsWitness).
 //
-// While all heirs have a fault it goes on leading: a new member can get the keys only from it.
+// While it hears no candidate, and all have a fault, it goes on leading: a new member can get the
+// keys only from it.
 
 // hasMoved reports whether the map no longer has a server among the group's data members.
 func (w *wanted) hasMoved(id string) bool {
-	return !slices.Contains(w.data, id) && !slices.Contains(w.listed, id)
+	return !slices.Contains(w.data, id) && !slices.Contains(w.leavingMembers, id)
 }
 
-// heirs lists the members to which a leader that must go may hand over, those that stay first.
-func (w *wanted) heirs(self string) []string {
+// candidates lists the members to which a leader that must go may hand over.
+func (w *wanted) candidates(self string) []string {
 	if w.hasMoved(self) {
-		return slices.Concat(w.data, w.listed)
+		return slices.Concat(w.data, w.leavingMembers)
 	}
 	return w.data
 }
@@ -41,27 +44,28 @@ func (w *wanted) stepIfMoved(
 	if !w.hasMoved(self) {
 		return step{}
 	}
-	in := make(map[string]bool)
-	for _, s := range have.Servers {
-		in[s.ID] = s.Voter && s.ID != self
+	voters, candidates := otherVoters(have, self), w.candidates(self)
+	if slices.ContainsFunc(candidates, func(id string) bool { return peers[id].heard() }) {
+		return handOver(voters, candidates, peers)
 	}
-	heirs := w.heirs(self)
-	if slices.ContainsFunc(heirs, func(id string) bool { return peers[id].heard() }) {
-		return handOver(in, heirs, peers)
-	}
-	cutOff := slices.ContainsFunc(heirs, func(id string) bool {
-		return in[id] && peers[id].dead && !m.Node(nodeOf(id)).HasFault()
+	cutOff := slices.ContainsFunc(candidates, func(id string) bool {
+		return voters[id] && peers[id].dead && !m.Node(nodeOf(id)).HasFault()
 	})
-	if to := handOver(in, have.VoterIDs(), peers).server; cutOff && to != "" {
+	if to := handOver(voters, have.VoterIDs(), peers).server; cutOff && to != "" {
 		return step{stepDetour, to}
 	}
 	return step{}
 }
 
-// detour hands over to a voter that serves no client either.
-func (g *Group) detour(ctx context.Context, to string) {
+// detour hands over to a voter that serves no client either. The caller has started r.config.
+func (r *leaderTerm) detour(ctx context.Context, to string) {
+	g := r.g
+	if time.Since(r.lastDetour) < g.opt.NodeTimeout {
+		return
+	}
+	r.lastDetour = time.Now()
 	g.log.Info("this node has left its group, and hears no member: handing over", "to", to)
-	if err := g.replica.Transfer(ctx, to); err != nil {
+	if err := g.replica.Transfer(ctx, to); err != nil && !errors.Is(err, replica.ErrNotCaughtUp) {
 		g.log.Warn("handing over failed", "to", to, "error", err)
 	}
 }

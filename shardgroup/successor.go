@@ -21,7 +21,7 @@ import (
 //     one (Transfer). The last step runs on the leadership loop (leadTerm), so that no duty begins
 //     meanwhile.
 //   - One that has left its group, or whose disk is full, looks again at a later round of its
-//     duties if none is ready (transferIfReady).
+//     duties if none is ready (transferIfReady). See also moved_leader.go.
 //   - A witness serves nobody either. It tries all in turn (leadAsWitness).
 
 const (
@@ -331,11 +331,17 @@ func (g *Group) pause(ctx context.Context, d time.Duration) bool {
 
 // bestSuccessor is the live voting data member with the shortest lag, if there is one.
 func (g *Group) bestSuccessor(data []string) successor {
-	in := make(map[string]bool)
-	for _, s := range g.replica.Configuration().Servers {
-		in[s.ID] = s.Voter && s.ID != g.opt.ServerID
+	voters := otherVoters(g.replica.Configuration(), g.opt.ServerID)
+	return successor{handOver(voters, data, g.peersNow()).server, g.replica.LastIndex()}
+}
+
+// otherVoters returns the set of c's voters, without self.
+func otherVoters(c replica.Configuration, self string) map[string]bool {
+	voters := make(map[string]bool)
+	for _, s := range c.Servers {
+		voters[s.ID] = s.Voter && s.ID != self
 	}
-	return successor{handOver(in, data, g.peersNow()).server, g.replica.LastIndex()}
+	return voters
 }
 
 // dataMembers lists the data members of Raft's configuration.
@@ -359,7 +365,8 @@ func (g *Group) peerStates(since map[string]time.Time) map[string]peerState {
 
 // leadAsWitness is a witness's term: it holds no data, so it does nothing but bring a data member
 // up to date and hand leadership to it. A member that has left the group in the map, but not yet in
-// Raft's configuration, qualifies too: no other may have the data.
+// Raft's configuration, qualifies too: no other may have the data. But it would serve nobody, so
+// the others have a node time-out to catch up first.
 //
 // It passes over a member that replays its log, unless it can commit nothing: that member may be
 // waiting for a commit index. That happens if the majority needs a second witness, which lacks a
@@ -383,20 +390,22 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 				g.replica.Fail(errLogTooShort)
 				return replica.LeaderChange{}
 			}
-			w, ok := want(g.dep.Topology.Map(), g.opt.ID)
+			m, early := g.dep.Topology.Map(), time.Since(began) <= g.opt.NodeTimeout
+			w, ok := want(m, g.opt.ID)
 			if !ok {
 				continue
 			}
 			data := append(w.data, g.dataMembers()...) // a tie goes to the map's members
 			to := g.bestSuccessor(slices.DeleteFunc(data, func(id string) bool {
-				return slices.Contains(tried, id)
+				moved := w.hasMoved(id) && slices.Contains(m.Group(g.opt.ID).Former, nodeOf(id))
+				return slices.Contains(tried, id) || early && moved
 			})).id
 			if to == "" {
 				tried = nil
 				continue
 			}
 			tried = append(tried, to)
-			stuck := time.Since(began) > g.opt.NodeTimeout && !g.replica.ChangesCommitted(term)
+			stuck := !early && !g.replica.ChangesCommitted(term)
 			if !stuck && g.askReady(ctx, to).replays {
 				continue
 			}

@@ -23,11 +23,16 @@ func TestMovedReplicaHandsOverWithoutMetadata(t *testing.T) {
 		moveAway(t, c, replica, master)
 		await(t, "the witness is not wanted", func() bool { return c.witnessOf(replica, group) < 0 })
 		c.Kill(c.allBut(replica, witness)...)
-		await(t, "the replica leads", func() bool {
-			return c.leads(replica, node.Leadership{Group: group})
-		})
+		leads := func() bool { return c.leads(replica, node.Leadership{Group: group}) }
+		if leads() {
+			t.Fatal("the replica was elected beside a metadata leader: the test shows nothing")
+		}
+		await(t, "the replica leads", leads)
 		back(t, c, master)
 		wantServedAgain(t, c, master, key)
+		if c.Node(master).MetaLeader() != "" {
+			t.Error("the metadata group has a leader: the test shows nothing")
+		}
 	})
 }
 
@@ -80,7 +85,7 @@ func TestMovedReplicaHandsOverToALeavingMaster(t *testing.T) {
 // The master comes back while its link to the elected replica is cut. It serves with the witness.
 func TestMovedReplicaCannotReachTheMaster(t *testing.T) {
 	simulate(t, 8, 4, func(t *testing.T, c *Cluster) {
-		master, replica, _ := groupWithFewMetaVotes(t, c)
+		master, replica, witness := groupWithFewMetaVotes(t, c)
 		group, key := groupOf(c, master), keyOf(c.firstSlot(master))
 		do(t, c, master, "SET", key, "v")
 		c.Kill(master)
@@ -96,6 +101,7 @@ func TestMovedReplicaCannotReachTheMaster(t *testing.T) {
 			t.Error("the replica gives way, though no member could serve")
 		}
 		c.Net.CutBoth(c.Name(master), c.Name(replica))
+		c.Net.Delay(c.Name(witness), c.Name(master), 30*time.Millisecond) // the replica answers first
 		back(t, c, master)
 		wantServedAgain(t, c, master, key)
 		do(t, c, master, "SET", key, "w")

@@ -323,7 +323,7 @@ func TestRebuildWaitsForItsDisk(t *testing.T) {
 }
 
 // The disk holds a rebuild up for less than a second. That is enough for voters that are started
-// meanwhile to elect a leader, and to commit changes.
+// meanwhile to elect a leader, which could commit changes.
 func TestRebuildIsHeldUpForAnElection(t *testing.T) {
 	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
 		by, lost := 0, []int{2, 3, 4}
@@ -343,8 +343,8 @@ func TestRebuildIsHeldUpForAnElection(t *testing.T) {
 		go func() { answer <- c.Call(by, "CLUSTER", rebuildMetadata).Err }()
 		await(t, "the rebuild waits for the disk", waits.Load)
 		back(t, c, lost...)
-		if <-answer == nil {
-			t.Error("the rebuild is not refused")
+		if err := <-answer; err == nil || !strings.Contains(err.Error(), " a leader") {
+			t.Errorf("the rebuild is not refused for the leader's sake: %v", err)
 		}
 	})
 }

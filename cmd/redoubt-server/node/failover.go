@@ -17,7 +17,8 @@ import (
 func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error {
 	g := ad.shard.group.Load()
 	if g == nil && mode == cluster.FailoverTakeover {
-		if ad.groups.originWaits.Load() {
+		self := ad.topology.Self()
+		if own := ad.topology.Map().GroupOf(self); own != nil && own.Origin == self && own.Leader == "" {
 			return errRebuilds
 		}
 		return ad.refuseTakeover(errNoGroup) // it has just started, or is being forgotten

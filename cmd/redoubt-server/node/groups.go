@@ -119,7 +119,6 @@ type groups struct {
 
 	witnesses       closedWitnesses // those of older, for the origin of a TAKEOVER
 	witnessesListed atomic.Bool     // witnesses has those that were on the disk at the start
-	originWaits     atomic.Bool     // a TAKEOVER has waited here since a data member last started
 
 	// sorted has the members of open, by id. It is replaced under mu, and may be read without it.
 	sorted atomic.Pointer[[]*shardgroup.Group]
@@ -489,8 +488,6 @@ func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err er
 	}
 	err = gs.startGroup(m, s)
 	switch {
-	case err == nil && s.role == roleData:
-		gs.originWaits.Store(false)
 	case persistence.IsDiskFull(err):
 		gs.retryAt[s] = time.Now().Add(retryDelay(time.Since(began)))
 		if !gs.lacksSpace {

@@ -341,8 +341,9 @@ const metaLeaderTime = time.Second
 // need a new connection: four round trips, and a second more if the first packet is lost.
 const survivorTimeout = 3 * time.Second
 
-// maxAnswerAge is how long a rebuild goes by the nodes' positions without asking again. A voter
-// that is started meanwhile grants no vote for as long.
+// maxAnswerAge is how long a rebuild goes on, after its wait for silent nodes, without asking
+// again. A voter that is started after that wait grants no vote for as long. Slow disks and links
+// make it usual to ask again, which may take another survivorTimeout.
 const maxAnswerAge = replica.ElectionFloor
 
 // rebuildTimeout allows twice for the silence of lost nodes, for each of the two maps, and for the

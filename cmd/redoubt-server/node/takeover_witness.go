@@ -354,7 +354,6 @@ func (gs *groups) isSuperseded(g *slotmap.Group) (bool, error) {
 
 // warnOfWait logs why the origin waits, once in waitWarningInterval. The caller holds mu.
 func (gs *groups) warnOfWait(group slotmap.GroupID, err error) {
-	gs.originWaits.Store(true)
 	if time.Since(gs.warnedOfWait) < waitWarningInterval {
 		return
 	}
