@@ -142,11 +142,14 @@ func TestPasswordsChange(t *testing.T) {
 	}, "--masterauth", "old")
 }
 
-// A stranger cannot void the name of a node that is well, whatever passwords there are.
+// A stranger cannot void the name of a node, whatever passwords there are. The node is down, so it
+// cannot object.
 func TestStrangerVoidsNobody(t *testing.T) {
 	simulate(t, 3, 3, func(t *testing.T, c *Cluster) {
 		victim := c.Node(1).Map().Node(c.Node(1).Self())
 		cluster := c.Node(1).Map().ClusterID
+		c.Kill(1)
+		await(t, "it is marked as failed", func() bool { return c.Node(0).Map().Node(victim.ID).Failed })
 		contact := net.JoinHostPort(c.IP(0), strconv.Itoa(busPort))
 		stranger, err := bus.Open(bus.Deps{
 			Network: c.Net.Host("stranger"),

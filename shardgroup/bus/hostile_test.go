@@ -226,7 +226,7 @@ func TestCancelledCallsCount(t *testing.T) {
 				_, _ = c.Write(append(frameHeader(9+len(payload), 1, id), payload...))
 				_, _ = c.Write(frameHeader(9, 5, id))
 			}
-			synctest.Wait()
+			time.Sleep(200 * time.Millisecond) // virtual: strangers' frames are paced
 			_ = c.Close()
 			synctest.Wait()
 		}
