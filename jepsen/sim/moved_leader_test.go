@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -115,6 +116,56 @@ func moveAway(t *testing.T, c *Cluster, replica, master int) {
 		return h != master && c.witnessOf(h, groupOf(c, h)) != replica
 	})
 	do(t, c, replica, "CLUSTER", "REPLICATE", string(c.Node(other).Self()))
+}
+
+// A master is cut off, and does not notice: a long time-out stands for a pause here. Its replicas
+// move away just then. One of them leads and removes two others, but the map does not get its term.
+// The two are sent back. Without their stores they would follow the deposed master, as a majority.
+func TestMovedLeaderGivesNoMajorityToADeposedMaster(t *testing.T) {
+	bare(t, 9, func(t *testing.T, c *Cluster) {
+		const deposed = 0
+		replicas := []int{1, 2, 3, 4}
+		masterAndSpares(t, c)
+		for _, h := range replicas {
+			replicateSoon(t, c, h, deposed)
+		}
+		settled(t, c)
+		c.Stop(deposed)
+		c.hosts[deposed].args = []string{"--cluster-node-timeout", "600000"}
+		start(t, c, deposed)
+		failOverTo(t, c, deposed)
+		group := groupOf(c, deposed)
+
+		c.Isolate(deposed)
+		var moves sync.WaitGroup
+		for _, h := range replicas {
+			moves.Go(func() { c.Call(h, "CLUSTER", "REPLICATE", string(c.Node(h+4).Self())) })
+		}
+		moves.Wait()
+		time.Sleep(10 * time.Second)
+		leader := slices.IndexFunc(c.allBut(), func(h int) bool {
+			return h != deposed && c.leadsGroup(h, group)
+		})
+		removed := slices.DeleteFunc(replicas, func(h int) bool {
+			return c.counts(leader, group, c.Node(h).Self())
+		})
+		if len(removed) != 2 {
+			t.Fatalf("host %d has removed %v", leader, removed)
+		}
+
+		c.Kill(leader)
+		for _, h := range removed {
+			replicateSoon(t, c, h, deposed)
+		}
+		for _, h := range removed {
+			c.Net.HealBoth(c.Name(h), c.Name(deposed))
+		}
+		if Until(20*time.Second, func() bool { return c.Call(deposed, "SET", "k", "v").Err == nil }) {
+			t.Error("the deposed master acknowledges a write")
+		}
+		c.Net.HealAll()
+		start(t, c, leader)
+	})
 }
 
 // wantServedAgain checks that a host soon serves a key that was set to "v".

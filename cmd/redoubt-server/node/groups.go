@@ -399,7 +399,7 @@ func (r removal) stillValid(g *shardgroup.Group) bool {
 
 // checkRemovals returns a removal for each running member that the map no longer lists. It is
 // confirmed if the group has ended and no missed member can bring it back, or if its leader has
-// taken the member out of Raft's configuration.
+// taken the member out of Raft's configuration, and the map has its term.
 func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
 	removals := make(map[*shardgroup.Group]removal)
 	m := gs.topology.Map()
@@ -412,9 +412,17 @@ func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
 		}
 		last := g.Replica().LastIndex()
 		ended := gs.topology.hasEnded(g.ID()) && !mayComeBack(m, g)
-		removals[g] = removal{ended || gs.isRemoved(gs.ctx, g), last}
+		removals[g] = removal{ended || hasTermOf(m, g) && gs.isRemoved(gs.ctx, g), last}
 	}
 	return removals
+}
+
+// hasTermOf reports whether a map has the term of a member's last entry. A member that comes back
+// without its store begins in the map's term, and must not follow a leader from before that entry.
+// The map does not get the term of a leader that has moved away, but that of its successor.
+func hasTermOf(m *slotmap.Map, g *shardgroup.Group) bool {
+	group := m.Group(g.ID())
+	return group == nil || group.Term >= g.Replica().Last().Term
 }
 
 func (gs *groups) isRemoved(ctx context.Context, g *shardgroup.Group) bool {
