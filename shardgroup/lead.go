@@ -352,22 +352,27 @@ func (r *leaderTerm) change(ctx context.Context, call *busy, changes ...slotmap.
 	}
 	r.wg.Go(func() {
 		defer call.finish()
-		ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
-		defer cancel()
-		for _, c := range changes {
-			c = c.MadeBy(r.g.opt.ID, r.g.opt.Generation)
-			now, err := r.g.dep.Topology.Change(ctx, c)
-			switch {
-			case err == nil && c.Kind == slotmap.KindReportLeader:
-				r.answered.Store(now.Version)
-			case err != nil && !errors.Is(err, context.Canceled):
-				level := slog.LevelWarn
-				if c.Kind == slotmap.KindReportLeader {
-					level = slog.LevelInfo // harmless, and usual just after a restart
-				}
-				r.g.log.Log(ctx, level, "the metadata group did not take a change", "change", c.Kind,
-					"error", err)
-			}
-		}
+		r.send(ctx, changes...)
 	})
+}
+
+// send has the metadata group commit changes, one after the other, and logs those that fail.
+func (r *leaderTerm) send(ctx context.Context, changes ...slotmap.Change) {
+	ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
+	defer cancel()
+	for _, c := range changes {
+		c = c.MadeBy(r.g.opt.ID, r.g.opt.Generation)
+		now, err := r.g.dep.Topology.Change(ctx, c)
+		switch {
+		case err == nil && c.Kind == slotmap.KindReportLeader:
+			r.answered.Store(now.Version)
+		case err != nil && !errors.Is(err, context.Canceled):
+			level := slog.LevelWarn
+			if c.Kind == slotmap.KindReportLeader {
+				level = slog.LevelInfo // harmless, and usual just after a restart
+			}
+			r.g.log.Log(ctx, level, "the metadata group did not take a change", "change", c.Kind,
+				"error", err)
+		}
+	}
 }

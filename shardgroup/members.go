@@ -111,10 +111,24 @@ func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted
 	switch {
 	case removed == "" && former == "" || !member.ChangesCommitted(r.term):
 	case removed != "":
-		r.change(ctx, &r.calls.removals, m.DropMember(removed, id))
+		r.letGo(ctx, m.DropMember(removed, id))
 	default:
-		r.change(ctx, &r.calls.removals, m.DropFormer(former, id))
+		r.letGo(ctx, m.DropFormer(former, id))
 	}
+}
+
+// letGo sends such a report, in the background, once a majority has answered. A leader that was
+// paused may not know that it is deposed, nor of the members that its successors have added.
+func (r *leaderTerm) letGo(ctx context.Context, report slotmap.Change) {
+	if !r.calls.removals.start() {
+		return
+	}
+	r.wg.Go(func() {
+		defer r.calls.removals.finish()
+		if r.g.replica.StillLeads(ctx, r.term) {
+			r.send(ctx, report)
+		}
+	})
 }
 
 // askWitness updates slotmap.Group.AsksWitness. A group lacks a vote while it has an odd number of

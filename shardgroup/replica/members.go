@@ -462,6 +462,12 @@ func (r *Replica) majority(ctx context.Context, v voteChange) error {
 	return ErrNoMajority
 }
 
+// StillLeads reports whether a majority follows this leader in a term after the call has begun.
+// Unlike Confirm it needs no applied entry of that term, which a member that is held lacks.
+func (r *Replica) StillLeads(ctx context.Context, term uint64) bool {
+	return r.majority(ctx, voteChange{}) == nil && r.staysElected(term)
+}
+
 // poll waits until cond is true. It returns false after limit, or when ctx ends or this member
 // stops.
 func (r *Replica) poll(ctx context.Context, limit time.Duration, cond func() bool) bool {
