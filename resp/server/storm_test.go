@@ -17,22 +17,22 @@ import (
 // only pushes.
 func stormCommands() (answered, pushed []string) {
 	return []string{
-			"SET {k}1 v", "GET {k}1", "GET {k}2", "INCR {k}n", "RPUSH {k}l a b", "LRANGE {k}l 0 -1",
-			"BLPOP {k}l 0.01", "BLMOVE {k}l {k}m LEFT RIGHT 0.02", "BRPOP {k}none 0.01", "WAIT 1 5",
-			"XREAD BLOCK 5 STREAMS {k}x $", "PUBLISH own hello", "PUBLISH news hello", "PING",
-			"CLIENT ID",
-			"CLIENT TRACKING ON", "CLIENT TRACKING OFF", "CLIENT TRACKING ON BCAST", "SELECT 1",
-			"SELECT 0",
-			"MULTI\r\nSET {k}1 w\r\nGET {k}1\r\nPING\r\nPUBLISH own x\r\nEXEC",
-			"MULTI\r\nGET {k}1\r\nDISCARD",
-			"WATCH {k}1", "UNWATCH", "NOSUCH", "GET", "EVAL x 1 {k}1", "CLIENT PAUSE 3 WRITE",
-			"CLIENT PAUSE 2", "CLIENT LIST", "AUTH a b", "SORT {k}l ALPHA", "CLIENT UNBLOCK 1",
-			"DEL {k}l",
-			"FLUSHALL",
-		}, []string{
-			"SUBSCRIBE own", "UNSUBSCRIBE own", "PSUBSCRIBE n*", "PUNSUBSCRIBE", "SSUBSCRIBE {k}",
-			"SUNSUBSCRIBE",
-		}
+		"SET {k}1 v", "GET {k}1", "GET {k}2", "INCR {k}n", "RPUSH {k}l a b", "LRANGE {k}l 0 -1",
+		"BLPOP {k}l 0.01", "BLMOVE {k}l {k}m LEFT RIGHT 0.02", "BRPOP {k}none 0.01", "WAIT 1 5",
+		"XREAD BLOCK 5 STREAMS {k}x $", "PUBLISH own hello", "PUBLISH news hello", "PING",
+		"CLIENT ID",
+		"CLIENT TRACKING ON", "CLIENT TRACKING OFF", "CLIENT TRACKING ON BCAST", "SELECT 1",
+		"SELECT 0",
+		"MULTI\r\nSET {k}1 w\r\nGET {k}1\r\nPING\r\nPUBLISH own x\r\nEXEC",
+		"MULTI\r\nGET {k}1\r\nDISCARD",
+		"WATCH {k}1", "UNWATCH", "NOSUCH", "GET", "EVAL x 1 {k}1", "CLIENT PAUSE 3 WRITE",
+		"CLIENT PAUSE 2", "CLIENT LIST", "AUTH a b", "SORT {k}l ALPHA", "CLIENT UNBLOCK 1",
+		"DEL {k}l",
+		"FLUSHALL",
+	}, []string{
+		"SUBSCRIBE own", "UNSUBSCRIBE own", "PSUBSCRIBE n*", "PUNSUBSCRIBE", "SSUBSCRIBE {k}",
+		"SUNSUBSCRIBE",
+	}
 }
 
 // Whatever a client sends in whatever pieces, however slowly it reads, and whatever others do to it

@@ -142,7 +142,7 @@ type libraryLog struct {
 	placeholder atomic.Uint64 // the index of that entry; 0: there is none
 }
 
-// FirstIndex returns wholePrefix, not the first entry's index. The library (v1.7.3) uses it only as
+// FirstIndex returns wholePrefix, not the first entry's index. The library (v1.8.0) uses it only as
 // the start of the range that a compaction deletes, and for a metric.
 func (l *libraryLog) FirstIndex() (uint64, error) { return wholePrefix, nil }
 
