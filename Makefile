@@ -1,5 +1,6 @@
 # make up: a cluster of three masters with a replica each on ports 7000 to 7005; make down stops it, its data stay.
-# make test: installs what the tests need (redis-server, redis-tools, tcl, nodejs and python3-redis, as root on Debian) and runs them all.
+# make test: installs what the tests need (redis-server, redis-tools, tcl and python3-redis, as root on Debian) and runs them all.
+#   The applications in JavaScript need Node.js 26.
 #   With micromamba it also installs Valkey 9 and Redis 8, to compare the newer commands with.
 # make soak HOURS=8: four parts, one after the other; make -j4 soak runs them side by side, for which two cores are too few.
 #   soak-steps: everybody dies at each step of a migration, redis-cli reshards twenty times under load, a minute with the race detector.

@@ -20,9 +20,6 @@ type application struct {
 	key string
 	// parts is how many things it does at the same time. Each has to go on when a master has died.
 	parts int
-	// waits says that it gets on only when the dead node is back: node-redis learns who the masters
-	// are when a node tells it MOVED, and commands for a dead one wait for that.
-	waits bool
 	// blocks says that it has a client named "idle" that blocks on an empty key of that slot. When
 	// this client has got UNBLOCKED it is given work, and reports the step "unblocked" for it.
 	blocks bool
@@ -33,20 +30,21 @@ type application struct {
 }
 
 var (
-	hasNode   = []string{"node", "--input-type=module", "--eval", "await import('bullmq')"}
+	hasNode = []string{"node", "--input-type=module", "--eval",
+		"if (parseInt(process.versions.node) < 26) throw 'Node.js 26 is needed'; await import('bullmq')"}
 	hasPython = []string{"/usr/bin/python3", "-c", "import redis.cluster"}
 )
 
 var applications = []application{
-	{"go-redis", "{tasks}", 7, false, false, goRedis, nil},
-	{"rueidis", "count:0", 5, false, false, rueidisClient, nil},
-	{"ioredis", "{list}", 6, false, true, process("node", "ioredis.js"), hasNode},
-	{"bullmq", "{jobs}", 5, false, true, process("node", "bullmq.js"), hasNode},
-	{"node-redis", "events", 4, true, false, process("node", "node-redis.js"), hasNode},
-	{"sessions", "any", 2, true, false, process("node", "sessions.js"), hasNode},
-	{"limiter", "limit:a", 2, false, false, process("node", "limiter.js"), hasNode},
-	{"redlock", "door", 3, false, false, process("node", "redlock.js"), hasNode},
-	{"redis-py", "{py}", 5, false, false, process("/usr/bin/python3", "../python/redispy.py"),
+	{"go-redis", "{tasks}", 7, false, goRedis, nil},
+	{"rueidis", "count:0", 5, false, rueidisClient, nil},
+	{"ioredis", "{list}", 6, true, process("node", "ioredis.js"), hasNode},
+	{"bullmq", "{jobs}", 5, true, process("node", "bullmq.js"), hasNode},
+	{"node-redis", "events", 4, false, process("node", "node-redis.js"), hasNode},
+	{"sessions", "any", 2, false, process("node", "sessions.js"), hasNode},
+	{"limiter", "limit:a", 2, false, process("node", "limiter.js"), hasNode},
+	{"redlock", "door", 3, false, process("node", "redlock.js"), hasNode},
+	{"redis-py", "{py}", 5, false, process("/usr/bin/python3", "../python/redispy.py"),
 		hasPython},
 }
 
@@ -73,7 +71,7 @@ func play(t *testing.T, c *proc.Cluster, a application) {
 		cmd := exec.Command(a.probe[0], a.probe[1:]...)
 		cmd.Dir = scripts
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Skipf("scripts/apps.sh installs what is missing here: %v\n%s", err, out)
+			t.Skipf("something is missing here, see scripts/apps.sh: %v\n%s", err, out)
 		}
 	}
 	defer restore(t, c)
@@ -91,29 +89,9 @@ func play(t *testing.T, c *proc.Cluster, a application) {
 		if err := l.way.change(c, master); err != nil {
 			t.Fatal(err)
 		}
-		if a.waits {
-			awaitPromotion(t, c, l.key, master)
-			restore(t, c)
-		}
 		getsOn(t, w, a.parts)
 		w.say("%v later all parts have got on", time.Since(began).Round(time.Millisecond))
 		restore(t, c)
-	}
-}
-
-// awaitPromotion waits until another node than its former master serves a key. A master that is
-// restarted before that may be elected again, and the application would see no failover.
-func awaitPromotion(t *testing.T, c *proc.Cluster, key string, former int) {
-	t.Helper()
-	if !proc.Until(patience, func() bool {
-		for i := range c.Len() {
-			if i != former && c.Call(i, "EXISTS", key).Err == nil {
-				return true
-			}
-		}
-		return false
-	}) {
-		t.Fatalf("no node has taken over %s from node %d", key, former)
 	}
 }
 

@@ -1,6 +1,6 @@
 // A service written with node-redis: counters, transactions, and a stream that a group reads. It has
-// no channels: the library's client for clusters neither publishes nor hears anything more once the
-// node that it uses for that has died, whichever server that is.
+// no channels: in version 5 the library's client for clusters neither published nor heard anything
+// more once the node that it used for that had died, whichever server that was.
 import { createCluster } from "redis";
 import { nodes, work, failed, complain, repeat, last, say } from "./work.js";
 

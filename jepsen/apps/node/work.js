@@ -4,6 +4,8 @@
 // one of its parts gets done, and whatever else may help people. When its input ends it finishes,
 // compares its accounts with what is there, and exits with 1 if something is wrong.
 
+import { setTimeout as sleep } from "node:timers/promises";
+
 export const nodes = process.argv.slice(2).map((address) => {
   const [host, port] = address.split(":");
   return { host, port: Number(port) };
@@ -14,7 +16,7 @@ export const work = { over: false, errors: 0 };
 process.stdin.on("end", () => { work.over = true; });
 process.stdin.resume();
 
-export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+export { sleep };
 
 export function step(part) { console.log("+" + part); }
 
