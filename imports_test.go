@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -109,7 +110,7 @@ func TestImports(t *testing.T) {
 
 func checkImport(t *testing.T, pkg, imp string, may []string) {
 	t.Helper()
-	if strings.HasPrefix(imp, "github.com/hashicorp/raft") && !contains(raftUsers, pkg) {
+	if strings.HasPrefix(imp, "github.com/hashicorp/raft") && !slices.Contains(raftUsers, pkg) {
 		t.Errorf("%s imports %s", pkg, imp)
 	}
 	if pkg == "fsm" || strings.HasPrefix(pkg, "fsm/") {
@@ -118,16 +119,7 @@ func checkImport(t *testing.T, pkg, imp string, may []string) {
 		}
 	}
 	inner, ours := strings.CutPrefix(imp, module+"/")
-	if ours && !contains(may, inner) && !contains(may, "...") {
+	if ours && !slices.Contains(may, inner) && !slices.Contains(may, "...") {
 		t.Errorf("%s imports %s", pkg, inner)
 	}
-}
-
-func contains(list []string, s string) bool {
-	for _, l := range list {
-		if l == s {
-			return true
-		}
-	}
-	return false
 }

@@ -233,10 +233,10 @@ func isMap(t types.Type) bool {
 	case *types.Map:
 		return true
 	case *types.Interface:
-		for i := range u.NumEmbeddeds() {
-			if union, ok := u.EmbeddedType(i).(*types.Union); ok {
-				for j := range union.Len() {
-					if isMap(union.Term(j).Type()) {
+		for embedded := range u.EmbeddedTypes() {
+			if union, ok := embedded.(*types.Union); ok {
+				for term := range union.Terms() {
+					if isMap(term.Type()) {
 						return true
 					}
 				}

@@ -58,7 +58,7 @@ func toyEval(c *command.Ctx) {
 }
 
 func argv(line string) (args [][]byte) {
-	for _, f := range strings.Fields(line) {
+	for f := range strings.FieldsSeq(line) {
 		args = append(args, []byte(f))
 	}
 	return args

@@ -112,7 +112,7 @@ func TestWritesDropExpiredKeysFirst(t *testing.T) {
 
 func TestTickIsBounded(t *testing.T) {
 	r := newRig(t)
-	for i := 0; i < 12; i++ {
+	for i := range 12 {
 		var ops []Op
 		for j := range 1000 {
 			ops = append(ops,

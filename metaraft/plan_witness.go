@@ -77,7 +77,7 @@ func witnessLoad(m *slotmap.Map) map[slotmap.NodeID]int {
 // OtherWitness returns the best node for a group's witness other than its present one; "" if there
 // is none.
 func OtherWitness(m *slotmap.Map, g *slotmap.Group) slotmap.NodeID {
-	p := planner{View: View{Map: m}}
+	p := planner{Map: m}
 	return p.witnessHost(g, witnessLoad(m), g.Witness)
 }
 
@@ -85,7 +85,7 @@ func OtherWitness(m *slotmap.Map, g *slotmap.Group) slotmap.NodeID {
 // best first. None is more likely to fail together with the master: the silent witness can still
 // elect the replica.
 func otherWitnesses(m *slotmap.Map, g *slotmap.Group, master slotmap.NodeID) (all []*slotmap.Node) {
-	p, alone := planner{View: View{Map: m}}, &slotmap.Group{Members: []slotmap.NodeID{master}}
+	p, alone := planner{Map: m}, &slotmap.Group{Members: []slotmap.NodeID{master}}
 	present, load := m.Node(g.Witness), witnessLoad(m)
 	for seen := []slotmap.NodeID{g.Witness}; ; {
 		n := m.Node(p.witnessHost(g, load, seen...))
@@ -102,7 +102,7 @@ func otherWitnesses(m *slotmap.Map, g *slotmap.Group, master slotmap.NodeID) (al
 // WitnessWillMove reports whether a group's witness is about to go to a safer node, or is the next
 // to go to one with fewer witnesses. A leader of LevelFirst may never make the latter move.
 func WitnessWillMove(m *slotmap.Map, g *slotmap.Group) bool {
-	p := planner{View: View{Map: m}}
+	p := planner{Map: m}
 	next, _ := p.nextSpread()
 	return p.saferHost(g, nil) != "" || next == g.ID && m.Allows(slotmap.LevelSecond)
 }

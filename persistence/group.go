@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -286,8 +287,8 @@ func (g *groupFiles) close() error {
 	if g.markEnd {
 		last, err = g.log.LastIndex()
 	}
-	for i := len(g.closers) - 1; i >= 0; i-- {
-		err = errors.Join(err, g.closers[i].Close())
+	for _, c := range slices.Backward(g.closers) {
+		err = errors.Join(err, c.Close())
 	}
 	g.closers = nil
 	if err == nil && g.markEnd && g.guard.failed() == nil {
@@ -310,8 +311,7 @@ func at(path string, err error) error { return &pathError{path, err} }
 
 // damageAt marks err as damage of the file at path, unless it is an operating system error.
 func damageAt(path string, err error) error {
-	var system syscall.Errno
-	if errors.As(err, &system) {
+	if _, ok := errors.AsType[syscall.Errno](err); ok {
 		return err
 	}
 	return at(path, err)
@@ -321,8 +321,7 @@ func damageAt(path string, err error) error {
 // permission, too many open files, an I/O error) are returned unchanged: a CorruptError advises
 // removing all data, which would not fix them.
 func (g *groupFiles) damage(err error) error {
-	var held *pathError
-	if errors.As(err, &held) {
+	if held, ok := errors.AsType[*pathError](err); ok {
 		return &CorruptError{Path: held.path, Remove: dataDirOf(g.path), Err: held.err}
 	}
 	var missing *fs.PathError

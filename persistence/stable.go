@@ -65,9 +65,7 @@ func (s *stableStore) Set(key, value []byte) error {
 		return ErrClosed
 	}
 	values := map[string][]byte{}
-	for k, v := range s.values {
-		values[k] = v
-	}
+	maps.Copy(values, s.values)
 	values[string(key)] = append([]byte{}, value...)
 	if err := s.save(values); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"github.com/hashicorp/go-hclog"
@@ -184,10 +185,9 @@ func walDamage(dir string, err error) error {
 
 // entryFile names the segment that holds the entry an error is about.
 func entryFile(dir string, state types.PersistentState, err error) string {
-	var e *entryError
-	if errors.As(err, &e) {
-		for i := len(state.Segments) - 1; i >= 0; i-- {
-			if s := state.Segments[i]; s.BaseIndex <= e.index {
+	if e, ok := errors.AsType[*entryError](err); ok {
+		for _, s := range slices.Backward(state.Segments) {
+			if s.BaseIndex <= e.index {
 				return filepath.Join(dir, segment.FileName(s))
 			}
 		}

@@ -8,9 +8,9 @@ import (
 )
 
 func TestPlanHold(t *testing.T) {
-	at := replica.Hold{Entry: replica.Entry{Index: 7, Term: 2}}
-	elsewhere := replica.Hold{Entry: replica.Entry{Index: 6, Term: 2}}
-	later := replica.Hold{Entry: replica.Entry{Index: 9, Term: 2}}
+	at := replica.Hold{Index: 7, Term: 2}
+	elsewhere := replica.Hold{Index: 6, Term: 2}
+	later := replica.Hold{Index: 9, Term: 2}
 	before := at
 	before.Applied = true
 	held, ahead, behind := &position{Applied: 6, Hold: &at}, &position{Applied: 7},

@@ -186,7 +186,7 @@ func (g *groupLog) apply(t *testing.T, entry []byte, batch ...*fsm.Request) {
 // write sends a write to a group, which may serve it.
 func (o *ownership) write(g *groupLog, line string) {
 	var args [][]byte
-	for _, f := range strings.Fields(line) {
+	for f := range strings.FieldsSeq(line) {
 		args = append(args, []byte(f))
 	}
 	spec, _ := o.table.Resolve(args)

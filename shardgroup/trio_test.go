@@ -317,7 +317,7 @@ func (g *trio) doOp(s *testMember, op fsm.Op) (string, error) {
 func (g *trio) op(line string) fsm.Op {
 	g.t.Helper()
 	var args [][]byte
-	for _, f := range strings.Fields(line) {
+	for f := range strings.FieldsSeq(line) {
 		args = append(args, []byte(f))
 	}
 	spec, text := g.table.Resolve(args)

@@ -98,7 +98,7 @@ func TestDirectivesAreRemembered(t *testing.T) {
 }
 
 func TestTLSIsRemembered(t *testing.T) {
-	s := &settings{dir: t.TempDir(), access: access{tls: true}}
+	s := &settings{dir: t.TempDir(), tls: true}
 	if err := errors.Join(s.saveDirectives(true), s.loadDirectives(false)); err != nil {
 		t.Fatal(err)
 	}

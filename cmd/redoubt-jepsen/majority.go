@@ -125,7 +125,7 @@ func (d *disturber) changesHands(tag string) bool {
 			if about["state"] != "handoff" {
 				continue
 			}
-			for _, r := range strings.Fields(about["slots"]) {
+			for r := range strings.FieldsSeq(about["slots"]) {
 				var first, last int
 				if n, _ := fmt.Sscanf(r, "%d-%d", &first, &last); n == 2 && first <= slot && slot <= last {
 					return true

@@ -1,6 +1,8 @@
 package command
 
 import (
+	"slices"
+
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -175,8 +177,8 @@ func commonParts(a, b []byte) (parts []commonPart, total int) {
 func writeLCS(c *Ctx, a, b []byte) {
 	parts, total := commonParts(a, b)
 	text := make([]byte, 0, total)
-	for i := len(parts) - 1; i >= 0; i-- {
-		text = append(text, a[parts[i].a:parts[i].a+parts[i].length]...)
+	for _, part := range slices.Backward(parts) {
+		text = append(text, a[part.a:part.a+part.length]...)
 	}
 	c.W.Bulk(text)
 }

@@ -9,7 +9,7 @@ import (
 
 func words(line string) [][]byte {
 	var args [][]byte
-	for _, w := range strings.Fields(line) {
+	for w := range strings.FieldsSeq(line) {
 		args = append(args, []byte(w))
 	}
 	return args

@@ -75,7 +75,7 @@ func (e *Engine) read(code string) (l *library, err error) {
 	if err != nil {
 		return nil, err
 	}
-	l = &library{Library: slotmap.Library{Name: name, Code: slotmap.Text(code)}}
+	l = &library{Name: name, Code: slotmap.Text(code)}
 	if l.chunk, err = newChunk(source, "@user_function"); err != nil {
 		return nil, replyError("ERR Error compiling function: " + err.Error())
 	}
@@ -153,7 +153,7 @@ func (s *state) read(c *chunk) (functions []slotmap.Function, problem string) {
 	late := new(atomic.Bool)
 	defer time.AfterFunc(loadTime, func() { late.Store(true) }).Stop()
 	s.watch.begin(late)
-	s.run = run{program: program{chunk: c}, json: newJSONConfig()}
+	s.run = run{chunk: c, json: newJSONConfig()}
 	s.L.G.CurrentThread = s.L
 	s.L.Push(s.L.NewFunction(func(L *glua.LState) int {
 		functions = s.register(L).functions

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf16"
@@ -323,10 +324,8 @@ type jsonDecoder struct {
 
 // expect fails if the token is of none of these kinds.
 func (d *jsonDecoder) expect(what string, kinds ...string) {
-	for _, k := range kinds {
-		if d.kind == k {
-			return
-		}
+	if slices.Contains(kinds, d.kind) {
+		return
 	}
 	d.s.fail(d.L, fmt.Sprintf("Expected %s but found %s at character %d", what, d.kind, d.start+1))
 }

@@ -2,6 +2,7 @@ package check
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -46,9 +47,7 @@ type store map[string][]int
 // run applies an operation. ok is false if it cannot have read here what it says.
 func (s store) run(o Op) (next store, ok bool) {
 	next = store{}
-	for k, v := range s {
-		next[k] = v
-	}
+	maps.Copy(next, s)
 	for _, p := range o.Steps {
 		result := next.step(p)
 		same := result.Got == p.Got && slices.Equal(result.Values, p.Values)
@@ -166,9 +165,7 @@ func history(r *rand.Rand, step func(r *rand.Rand, n int) []Step, read Verb) []O
 			on = past[r.IntN(len(past))]
 		}
 		next := store{}
-		for k, v := range on {
-			next[k] = v
-		}
+		maps.Copy(next, on)
 		for j, p := range o.Steps {
 			o.Steps[j] = next.step(p)
 		}

@@ -470,7 +470,7 @@ func (g *graph) cycle(part []int, use relation, limit rwLimit) []hop {
 func (g *graph) cycleFrom(start int, inside map[int]bool, use relation, limit rwLimit) *hop {
 	type state struct{ node, rws int }
 	visited := make(map[state]bool)
-	now, next := []*hop{{edge: edge{to: start}}}, []*hop(nil) // by cost
+	now, next := []*hop{{to: start}}, []*hop(nil) // by cost
 	for ; len(now) > 0; now, next = next, nil {
 		for len(now) > 0 {
 			h := now[len(now)-1]

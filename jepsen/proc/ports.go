@@ -25,7 +25,7 @@ type ports struct {
 // claimRow finds n adjacent ports.
 func claimRow(n int) (*ports, error) {
 	p := &ports{}
-	for i := 0; i < portRange; i++ {
+	for i := range portRange {
 		if !p.claim(firstPort + (os.Getpid()+i)%portRange) {
 			p.release()
 			continue

@@ -151,7 +151,7 @@ func TestLostIdentityIsANewNode(t *testing.T) {
 	}
 	// The cluster goes on, does not take it for the old node, and shows that one as failed.
 	if !Until(20*time.Second, func() bool {
-		for _, line := range strings.Split(c.Call(0, "CLUSTER", "NODES").Value.String(), "\n") {
+		for line := range strings.SplitSeq(c.Call(0, "CLUSTER", "NODES").Value.String(), "\n") {
 			if strings.HasPrefix(line, before) {
 				return strings.Contains(line, "fail")
 			}

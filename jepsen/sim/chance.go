@@ -78,7 +78,7 @@ func (c *chance) drawFrom(stream uint64) { c.Rand = rand.New(rand.NewPCG(c.Seed,
 // RandomSchedule is the schedule of a seed; its faults begin within length, or within a
 // time of the seed's choice if that is 0.
 func RandomSchedule(seed uint64, length time.Duration) *Schedule {
-	c := &chance{Schedule: Schedule{Seed: seed}}
+	c := &chance{Seed: seed}
 	c.drawFrom(streamFaults)
 	c.shape()
 	c.directives()

@@ -307,7 +307,7 @@ const ambushFaultTime = 3 * time.Second
 
 // stepsOf returns the steps of a fault that strikes a host now, and of its end.
 func (n *Nemesis) stepsOf(fault string, h int) []Step {
-	c := chance{Schedule: Schedule{Hosts: len(n.c.hosts)}}
+	c := chance{Hosts: len(n.c.hosts)}
 	at, one := time.Since(n.began), []int{h}
 	switch end := at + ambushFaultTime; fault {
 	case byCut:

@@ -135,7 +135,7 @@ func TestSpecsAreRedis(t *testing.T) {
 	d := newDesk(t)
 	d.proto = 3
 	all := fmt.Sprint(parseRaw(d.ask("COMMAND", "LIST")))
-	for _, name := range strings.Split(strings.Trim(all, "[]"), " ") {
+	for name := range strings.SplitSeq(strings.Trim(all, "[]"), " ") {
 		if slices.Contains(notInRedis(), name) {
 			continue
 		}
@@ -229,7 +229,7 @@ func TestNewerArguments(t *testing.T) {
 		"commandlog|get": "SLOW LARGE-REPLY", "cluster|slot-stats": "SLOTSRANGE ORDERBY DESC",
 	} {
 		docs := d.ask("COMMAND", "DOCS", name)
-		for _, token := range strings.Fields(tokens) {
+		for token := range strings.FieldsSeq(tokens) {
 			if !strings.Contains(docs, fmt.Sprintf("|token|$%d|%s|", len(token), token)) {
 				t.Errorf("COMMAND DOCS %s lacks %s", name, token)
 			}

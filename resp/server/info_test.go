@@ -20,7 +20,7 @@ func (d *desk) infoFields(args ...string) (fields map[string]string, titles []st
 	d.t.Helper()
 	_, text, _ := strings.Cut(d.ask(append([]string{"INFO"}, args...)...), "|")
 	fields = map[string]string{}
-	for _, line := range strings.Split(strings.TrimRight(text, "|"), "|") {
+	for line := range strings.SplitSeq(strings.TrimRight(text, "|"), "|") {
 		if title, ok := strings.CutPrefix(line, "# "); ok {
 			titles = append(titles, title)
 		} else if name, value, ok := strings.Cut(line, ":"); ok {

@@ -188,7 +188,7 @@ func (f *fixture) runMigrate(addr, options string) (reply string) {
 	f.raiseLevel()
 	host, port, _ := net.SplitHostPort(addr)
 	var args [][]byte
-	for _, word := range strings.Fields("MIGRATE " + host + " " + port + " - 0 " + options) {
+	for word := range strings.FieldsSeq("MIGRATE " + host + " " + port + " - 0 " + options) {
 		args = append(args, []byte(strings.TrimPrefix(word, "-")))
 	}
 	m, text := parseMigrate(args)

@@ -219,7 +219,7 @@ func TestUnchangedLibraryIsNotLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newScriptFixture(t)
 		defer f.close()
-		admin := &libraryLog{mapAdmin: mapAdmin{f: f}}
+		admin := &libraryLog{f: f}
 		synctest.Wait() // until nobody looks at it
 		f.server.admin = admin
 		load := func(result, logged int) {
@@ -313,7 +313,7 @@ func TestEntriesForConcurrentChangesOfLibraries(t *testing.T) {
 			f := newScriptFixture(t)
 			defer f.close()
 			f.raiseLevel()
-			admin := &slowLibraries{mapAdmin: mapAdmin{f: f}, commitTime: 3 * time.Second}
+			admin := &slowLibraries{f: f, commitTime: 3 * time.Second}
 			synctest.Wait() // until nobody looks at it
 			f.server.admin = admin
 			var replies []func() string
@@ -341,7 +341,7 @@ func TestEntriesForConcurrentChangesOfLibraries(t *testing.T) {
 // the library that it has just loaded on another node.
 func TestLaterClientCatchesUpAgain(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
-		admin := &slowLibraries{mapAdmin: mapAdmin{f: f}, commitTime: time.Second}
+		admin := &slowLibraries{f: f, commitTime: time.Second}
 		synctest.Wait() // until nobody looks at it
 		f.server.admin = admin
 		first, second := f.dial(), f.dial()

@@ -350,7 +350,7 @@ func (a *slowUsers) ChangeUsers(ctx context.Context, c slotmap.Change) error {
 func TestEntriesForConcurrentChangesOfUsers(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
 		const clients = 20
-		admin := &slowUsers{mapAdmin: mapAdmin{f: f}, stale: f.topology.Map()}
+		admin := &slowUsers{f: f, stale: f.topology.Map()}
 		synctest.Wait() // until nobody looks at it
 		f.server.admin = admin
 		for i := range clients {
@@ -372,7 +372,7 @@ func TestDemotedUserDoesNotPromoteHimself(t *testing.T) {
 		bubble(t, func(t *testing.T, f *fixture) {
 			owner, c := f.dial(), f.dial()
 			c.want("+OK|+OK|", "ACL SETUSER me on nopass +@all", "AUTH me x")
-			f.server.admin = &slowUsers{mapAdmin: mapAdmin{f: f}}
+			f.server.admin = &slowUsers{f: f}
 			owner.want("", "ACL SETUSER me -acl")
 			c.do(commands...)
 			time.Sleep(time.Second) // virtual
@@ -390,7 +390,7 @@ func TestTransactionOfARecreatedUserIsStopped(t *testing.T) {
 		bubble(t, func(t *testing.T, f *fixture) {
 			owner, c := f.dial(), f.dial()
 			c.want("+OK|+OK|", create, "AUTH me x")
-			f.server.admin = &slowUsers{mapAdmin: mapAdmin{f: f}}
+			f.server.admin = &slowUsers{f: f}
 			c.do("MULTI", "ACL DELUSER me", create, "ACL SETUSER pad", create+" ~late", "EXEC")
 			time.Sleep(2500 * time.Microsecond) // virtual: the third change is under way
 			got := owner.do(stop)

@@ -25,8 +25,8 @@ func randomRequest(rng *rand.Rand) *raft.AppendEntriesRequest {
 		return b
 	}
 	r := &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: part(40), Addr: part(40)},
-		Term:      rng.Uint64() >> rng.IntN(64), PrevLogEntry: rng.Uint64() >> rng.IntN(64),
+		ProtocolVersion: 3, ID: part(40), Addr: part(40),
+		Term: rng.Uint64() >> rng.IntN(64), PrevLogEntry: rng.Uint64() >> rng.IntN(64),
 		PrevLogTerm: rng.Uint64() >> rng.IntN(64), LeaderCommitIndex: rng.Uint64() >> rng.IntN(64),
 	}
 	for range rng.IntN(100) {

@@ -83,7 +83,7 @@ func inBubbleExposed(t *testing.T, names string, h hazards, test func(t *testing
 	synctest.Test(t, func(t *testing.T) {
 		g := &trio{t: t, net: memnet.New(), stop: make(chan struct{}), exposed: h}
 		var c Configuration
-		for _, name := range strings.Fields(names) {
+		for name := range strings.FieldsSeq(names) {
 			c.Servers = append(c.Servers, Server{ID: idOf(name), Voter: true})
 		}
 		for _, s := range c.Servers {

@@ -14,7 +14,7 @@ import (
 
 func TestMajority(t *testing.T) {
 	at := func(order int) contact {
-		return contact{moment: moment{order: uint64(order), at: time.Unix(int64(order), 0)}}
+		return contact{order: uint64(order), at: time.Unix(int64(order), 0)}
 	}
 	peers := map[string]contact{"b": at(5), "c": at(3), "d": at(9), "e": {matched: 7}}
 	for _, c := range []struct {
@@ -37,10 +37,10 @@ func TestMajority(t *testing.T) {
 		{voters: ""},
 	} {
 		var conf Configuration
-		for _, id := range strings.Fields(c.voters) {
+		for id := range strings.FieldsSeq(c.voters) {
 			conf.Servers = append(conf.Servers, Server{ID: id, Voter: true})
 		}
-		for _, id := range strings.Fields(c.learners) {
+		for id := range strings.FieldsSeq(c.learners) {
 			conf.Servers = append(conf.Servers, Server{ID: id})
 		}
 		since, alone, ok := majority(conf, "a", peers)

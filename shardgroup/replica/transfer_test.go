@@ -48,7 +48,7 @@ func TestTransferOnIdleConnection(t *testing.T) {
 			for range maxPool { // as many connections
 				requests.Go(func() {
 					id := raft.ServerID(next.options.ID)
-					req := &raft.RequestPreVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3}}
+					req := &raft.RequestPreVoteRequest{ProtocolVersion: 3}
 					_ = l.transport.NetworkTransport.RequestPreVote(id, raft.ServerAddress(id), req,
 						new(raft.RequestPreVoteResponse))
 				})

@@ -49,8 +49,7 @@ func (refusedError) Code() string  { return codeRefused }
 
 // decodeError turns what came over the bus back into errRefused or the slot map's error.
 func decodeError(err error) error {
-	var remote *bus.RemoteError
-	if errors.As(err, &remote) {
+	if remote, ok := errors.AsType[*bus.RemoteError](err); ok {
 		if remote.Code == codeRefused {
 			return fmt.Errorf("%w%s", errRefused, strings.TrimPrefix(remote.Msg, errRefused.Error()))
 		}

@@ -544,8 +544,7 @@ func (ms *membership) askMetaState(
 		byAddress, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		body, err = ms.bus.CallMember(byAddress, ms.addresses.busAddr(n), methodMetaState, r.encode())
-		var refusal *bus.RemoteError
-		if errors.As(err, &refusal) {
+		if _, ok := errors.AsType[*bus.RemoteError](err); ok {
 			return nil, errEmptied
 		}
 	}

@@ -156,8 +156,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, source string) {
 		chunk, err := Parse(source, "=fuzz")
 		if err != nil {
-			var bad *Error
-			if !errors.As(err, &bad) {
+			if _, ok := errors.AsType[*Error](err); !ok {
 				t.Fatalf("%q: %T", source, err)
 			}
 			return

@@ -201,7 +201,7 @@ func TestSortReadsNoForbiddenKeys(t *testing.T) {
 	} {
 		u := acl.Parse(known, "u", "on nopass +@all -get "+tt.rules)
 		var request [][]byte
-		for _, word := range strings.Fields(tt.request) {
+		for word := range strings.FieldsSeq(tt.request) {
 			request = append(request, []byte(word))
 		}
 		spec, _ := table.Resolve(request)

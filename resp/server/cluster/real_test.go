@@ -118,7 +118,7 @@ func compareInfo(t *testing.T, v *view, real string) {
 	t.Helper()
 	var want []string
 	real = strings.TrimSpace(strings.ReplaceAll(real, "|", "\n"))
-	for _, line := range strings.Split(real, "\n") {
+	for line := range strings.SplitSeq(real, "\n") {
 		name, _, _ := strings.Cut(line, ":")
 		switch {
 		case name == "cluster_stats_messages_sent", name == "cluster_stats_messages_received":

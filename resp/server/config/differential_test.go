@@ -1,6 +1,7 @@
 package config_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -144,12 +145,7 @@ func TestSetAnswersAreRedis(t *testing.T) {
 }
 
 func isOurs(name string) bool {
-	for _, o := range ours() {
-		if o == name {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(ours(), name)
 }
 
 func answer(err error) string {
@@ -286,7 +282,7 @@ func TestCommandLinesAreRedis(t *testing.T) {
 			t.Errorf("%q: %v, Redis starts", c.args, err)
 			continue
 		}
-		for _, name := range strings.Fields(c.show) {
+		for name := range strings.FieldsSeq(c.show) {
 			got, _ := here.Value(name)
 			if want := pairs(real.do("CONFIG", "GET", name))[name]; got != want {
 				t.Errorf("%q: %s is %q, Redis: %q", c.args, name, got, want)

@@ -187,8 +187,7 @@ func (l *loader) absoluteDir() error {
 // ReasonOf is the operating system's words for an error, without the operation and path Go puts
 // before them.
 func ReasonOf(err error) string {
-	var number syscall.Errno
-	if errors.As(err, &number) {
+	if number, ok := errors.AsType[syscall.Errno](err); ok {
 		s := number.Error()
 		return strings.ToUpper(s[:1]) + s[1:]
 	}

@@ -57,7 +57,7 @@ func (r *rewriter) scan(old string) {
 	if old == "" {
 		return
 	}
-	for _, line := range strings.Split(old, "\n") {
+	for line := range strings.SplitSeq(old, "\n") {
 		line = strings.Trim(line, " \t\r\n")
 		r.header = r.header || line == rewriteHeader
 		if line != "" && line[0] != '#' {

@@ -34,7 +34,7 @@ func fieldsOf(d *Data, sections ...string) (fields map[string]string, titles []s
 		args = append(args, []byte(s))
 	}
 	fields = map[string]string{}
-	for _, line := range strings.Split(Text(args, d), "\r\n") {
+	for line := range strings.SplitSeq(Text(args, d), "\r\n") {
 		if title, ok := strings.CutPrefix(line, "# "); ok {
 			titles = append(titles, title)
 		} else if name, value, ok := strings.Cut(line, ":"); ok {
