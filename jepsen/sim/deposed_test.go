@@ -1,8 +1,13 @@
 package sim
 
 import (
+	"slices"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // A master is cut off, and does not notice: a long time-out stands for a pause here. Meanwhile one
@@ -41,5 +46,70 @@ func TestDeposedMasterLetsNobodyGo(t *testing.T) {
 		c.hosts[deposed].args = nil
 		back(t, c, deposed)
 		wantServedAgain(t, c, deposed, "k")
+	})
+}
+
+// A master is cut off as above. Its replicas move away, and one of them gives a new member its
+// vote, and dies. The map still names the master, which must not tell the new member that it is
+// removed: RESET would delete a vote that the group needs.
+func TestDeposedMasterLetsNobodyReset(t *testing.T) {
+	bare(t, 9, func(t *testing.T, c *Cluster) {
+		const deposed, fresh = 0, 3
+		masterAndSpares(t, c)
+		replicateSoon(t, c, 1, deposed)
+		replicateSoon(t, c, 2, deposed)
+		settled(t, c)
+		c.Stop(deposed)
+		c.hosts[deposed].args = []string{"--cluster-node-timeout", "600000"}
+		start(t, c, deposed)
+		failOverTo(t, c, deposed)
+		do(t, c, deposed, "SET", "k", "v")
+		group := groupOf(c, deposed)
+		time.Sleep(35 * time.Second) // no tick of the idle group is due during the pause
+
+		c.Isolate(deposed)
+		for _, h := range []int{1, 2} { // so that the vote is seen before the hand-over
+			c.Net.Delay(c.Name(h), c.Name(fresh), 10*time.Millisecond)
+			c.Net.Delay(c.Name(fresh), c.Name(h), 10*time.Millisecond)
+		}
+		var moves sync.WaitGroup
+		for h, master := range map[int]int{1: 4, 2: 5, fresh: deposed} {
+			moves.Go(func() { c.Call(h, "CLUSTER", "REPLICATE", string(c.Node(master).Self())) })
+		}
+		successor, other := 1, 2
+		for end := time.Now().Add(time.Minute); !c.votesIn(fresh, group); time.Sleep(time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatal("the new member gets no vote")
+			}
+		}
+		if c.leadsGroup(other, group) {
+			successor, other = other, successor
+		}
+		witness := c.witnessOf(fresh, group)
+		c.Kill(successor, other) // the first for good
+		if c.Node(fresh).Map().Group(group).Leader != c.Node(deposed).Self() {
+			t.Fatal("the map has another master: the test shows nothing")
+		}
+		moves.Wait()
+		time.Sleep(5 * time.Second)
+		refused(t, c, fresh, "it leaves the cluster as soon as", "CLUSTER", "RESET")
+		c.Net.HealBoth(c.Name(deposed), c.Name(fresh))
+		refused(t, c, fresh, "it leaves the cluster as soon as", "CLUSTER", "RESET")
+
+		c.Kill(deposed, witness) // the second for good
+		c.Net.HealAll()
+		c.hosts[deposed].args = nil
+		back(t, c, deposed, other)
+		wantServedAgain(t, c, deposed, "k")
+	})
+}
+
+// votesIn reports whether a host's data member of a group has a vote by its own log.
+func (c *Cluster) votesIn(host int, group slotmap.GroupID) bool {
+	self := c.Node(host).Self()
+	return slices.ContainsFunc(c.Node(host).Groups(), func(g cluster.GroupStatus) bool {
+		return g.ID == group && slices.ContainsFunc(g.Members, func(m cluster.MemberStatus) bool {
+			return m.Node == self && m.Voter && !m.Witness
+		})
 	})
 }
