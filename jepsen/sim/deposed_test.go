@@ -104,6 +104,44 @@ func TestDeposedMasterLetsNobodyReset(t *testing.T) {
 	})
 }
 
+// The metadata leader is cut off as above. A node joins and gets its vote, and another voter dies.
+// The deposed leader must not tell the new voter that it is removed, for never having had it.
+func TestDeposedMetadataLeaderLetsNobodyReset(t *testing.T) {
+	bare(t, 4, func(t *testing.T, c *Cluster) {
+		const deposed, fresh = 0, 3
+		do(t, c, deposed, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		c.Stop(deposed)
+		c.hosts[deposed].args = []string{"--cluster-node-timeout", "600000"}
+		back(t, c, deposed)
+		for _, h := range []int{1, 2} {
+			meet(t, c, h, deposed)
+			together(t, c, h+1, deposed, h)
+		}
+		await(t, "three voters", func() bool { return len(c.Node(1).MetaVoters()) == 3 })
+		time.Sleep(time.Second)
+
+		isolateUntilFailed(t, c, deposed, 1)
+		meet(t, c, fresh, 1)
+		isolateUntilReplaced(t, c, deposed, 1)
+		leader, lost := 1, 2
+		if c.leadsMeta(lost) {
+			leader, lost = lost, leader
+		}
+		c.Kill(lost) // for good
+		c.Net.HealBoth(c.Name(deposed), c.Name(fresh))
+		c.Net.Delay(c.Name(leader), c.Name(fresh), 5*time.Millisecond) // the deposed one answers first
+		do(t, c, fresh, "CLUSTER", "RESET")
+
+		c.Kill(deposed)
+		c.Net.HealAll()
+		c.hosts[deposed].args = nil
+		back(t, c, deposed)
+		await(t, "the map can be changed", func() bool {
+			return c.Call(leader, "ACL", "SETUSER", "alice").Err == nil
+		})
+	})
+}
+
 // votesIn reports whether a host's data member of a group has a vote by its own log.
 func (c *Cluster) votesIn(host int, group slotmap.GroupID) bool {
 	self := c.Node(host).Self()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -740,6 +741,7 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) (removed, 
 	ctx, cancel := context.WithTimeout(ctx, leaveAnswerTimeout)
 	defer cancel()
 	answers := make(chan string, len(m.Nodes()))
+	version := strconv.AppendUint(nil, ms.topology.Map().Version, 10)
 	for _, peer := range m.Nodes() {
 		if peer.ID == ms.topology.Self() {
 			answers <- ""
@@ -747,7 +749,7 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) (removed, 
 		}
 		ms.background(func() {
 			// A peer that does not lead returns an error, and so an empty answer.
-			answer, _ := ms.bus.Call(ctx, peer.ServerID(), methodRemoved, nil)
+			answer, _ := ms.bus.Call(ctx, peer.ServerID(), methodRemoved, version)
 			answers <- string(answer)
 		})
 	}
@@ -764,10 +766,12 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) (removed, 
 	return false, false
 }
 
-// serveRemoved answers as the metadata leader: "yes" if the caller is out of the
-// configuration.
+// serveRemoved answers as the metadata leader: "yes" if the caller is out of the configuration.
+//
+// The body is the version of the caller's map; older builds send none. A leader with an older map
+// may have been paused, and not know that it is deposed, nor of the nodes that have joined since.
 func (ms *membership) serveRemoved(
-	_ context.Context, from bus.Identity, _ []byte,
+	_ context.Context, from bus.Identity, body []byte,
 ) ([]byte, error) {
 	member := ms.topology.metaMember()
 	if member == nil || !member.IsLeader() {
@@ -776,6 +780,10 @@ func (ms *membership) serveRemoved(
 	id := slotmap.ServerID(slotmap.NodeID(from.Node), from.Incarnation)
 	if !member.Replica().HasLeft(id) {
 		return []byte("no"), nil
+	}
+	version, _ := strconv.ParseUint(string(body), 10, 64)
+	if m := member.Map(); m == nil || m.Version < version {
+		return nil, errors.New("the caller has a newer map")
 	}
 	return []byte("yes"), nil
 }
