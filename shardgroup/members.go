@@ -75,28 +75,32 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	if r.askWitness(ctx, m, c, peers) && w.witness == "" && w.otherHost {
 		w.placed = false // the map is about to name one
 	}
+	r.makeWay(ctx, w, w.stepIfMoved(m, g.opt.ServerID, c, peers))
 	s := nextStep(g.opt.ServerID, c, w, peers)
-	if s.kind == stepNone || r.tooEarly(s, m) {
-		s = w.stepIfMoved(m, g.opt.ServerID, c, peers)
+	if s.kind == stepTransfer && w.hasMoved(g.opt.ServerID) {
+		return // makeWay does that
 	}
-	if s.kind == stepNone || !r.config.start() {
+	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
 		return
 	}
 	r.wg.Go(func() {
 		defer r.config.finish()
 		switch {
 		case s.kind == stepTransfer:
-			g.transferIfReady(ctx, w.candidates(g.opt.ServerID), func(to string) {
-				g.log.Info("this node leaves its group: handing over", "to", to)
-			})
-		case s.kind == stepDetour:
-			r.detour(ctx, s.server)
+			g.transferToLeave(ctx, w)
 		case !r.waitsForApplying(ctx, s):
 			if err := g.takeStep(ctx, s); err != nil {
 				g.log.Warn("a membership change failed", "change", s.kind, "server", s.server,
 					"error", err)
 			}
 		}
+	})
+}
+
+// transferToLeave hands over from a leader that must go, if a candidate is ready.
+func (g *Group) transferToLeave(ctx context.Context, w wanted) {
+	g.transferIfReady(ctx, w.candidates(g.opt.ServerID), func(to string) {
+		g.log.Info("this node leaves its group: handing over", "to", to)
 	})
 }
 

@@ -447,12 +447,12 @@ func (r *leaderTerm) space(ctx context.Context) {
 	if r.fullSince.IsZero() {
 		r.fullSince = now
 	}
-	if now.Sub(r.fullSince) < fullMemory || !r.config.start() {
+	if now.Sub(r.fullSince) < fullMemory || !r.handingOver.start() {
 		return
 	}
 	r.fullSince = now // wait as long again before the next attempt
 	r.wg.Go(func() {
-		defer r.config.finish()
+		defer r.handingOver.finish()
 		data := g.successorsWithRoom()
 		if g.bestSuccessor(data).id == "" {
 			r.noSuccessor.Do(func() { g.log.Warn("the disk is full: no other member can take over") })

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -106,6 +107,58 @@ func TestMovedReplicaCannotReachTheMaster(t *testing.T) {
 		back(t, c, master)
 		wantServedAgain(t, c, master, key)
 		do(t, c, master, "SET", key, "w")
+	})
+}
+
+// The master dies while the replica that stays restarts, so the moved one is elected. It hands over
+// when the other has applied its log, though the witness has no vote yet.
+func TestMovedReplicaHandsOverBesideASlowLearner(t *testing.T) {
+	besideASlowLearner(t, func(t *testing.T, c *Cluster, master, stays, moved int) {
+		group := groupOf(c, master)
+		c.Kill(stays)
+		do(t, c, master, "SET", "k", "v")
+		c.Kill(master)
+		c.slowApply(stays, "large", 50*time.Millisecond)
+		back(t, c, stays)
+		await(t, "the moved replica leads", func() bool { return c.leadsGroup(moved, group) })
+		wantServedAgain(t, c, stays, "k")
+	})
+}
+
+// Nor does a master with a full disk wait for that vote.
+func TestFullMasterHandsOverBesideASlowLearner(t *testing.T) {
+	besideASlowLearner(t, func(t *testing.T, c *Cluster, master, stays, _ int) {
+		c.hosts[master].full.Store(true)
+		if !Until(10*time.Second, func() bool { return c.Call(stays, "SET", "k", "v").Err == nil }) {
+			t.Fatalf("the master keeps its place, and answers %v", c.Call(master, "SET", "k", "v").Err)
+		}
+	})
+}
+
+// besideASlowLearner moves one of two replicas away, and calls f. The witness that replaces it
+// copies for a minute. It lacks so few entries that each leader tries all that time to promote it.
+func besideASlowLearner(t *testing.T, f func(t *testing.T, c *Cluster, master, stays, moved int)) {
+	t.Helper()
+	bare(t, 6, func(t *testing.T, c *Cluster) {
+		const master, stays, moved, other = 0, 1, 2, 3
+		masterAndSpares(t, c)
+		replicateSoon(t, c, stays, master)
+		replicateSoon(t, c, moved, master)
+		settled(t, c)
+		for range 30 {
+			do(t, c, master, "SET", "large", strings.Repeat("x", 200_000))
+		}
+		for _, member := range []int{master, stays, moved} {
+			for _, spare := range c.allBut(master, stays, moved) {
+				c.Net.Narrow(c.Name(member), c.Name(spare), 100_000)
+			}
+		}
+		replicateSoon(t, c, moved, other)
+		time.Sleep(time.Second)
+		f(t, c, master, stays, moved)
+		if c.votes(stays, c.witnessOf(stays, groupOf(c, stays))) {
+			t.Error("the witness has its vote: the test shows nothing")
+		}
 	})
 }
 
