@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -741,7 +740,8 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) (removed, 
 	ctx, cancel := context.WithTimeout(ctx, leaveAnswerTimeout)
 	defer cancel()
 	answers := make(chan string, len(m.Nodes()))
-	version := strconv.AppendUint(nil, ms.topology.Map().Version, 10)
+	now := ms.topology.Map()
+	body := fmt.Append(nil, now.MetaGroup(), now.Version)
 	for _, peer := range m.Nodes() {
 		if peer.ID == ms.topology.Self() {
 			answers <- ""
@@ -749,7 +749,7 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) (removed, 
 		}
 		ms.background(func() {
 			// A peer that does not lead returns an error, and so an empty answer.
-			answer, _ := ms.bus.Call(ctx, peer.ServerID(), methodRemoved, version)
+			answer, _ := ms.bus.Call(ctx, peer.ServerID(), methodRemoved, body)
 			answers <- string(answer)
 		})
 	}
@@ -768,8 +768,9 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) (removed, 
 
 // serveRemoved answers as the metadata leader: "yes" if the caller is out of the configuration.
 //
-// The body is the version of the caller's map; older builds send none. A leader with an older map
-// may have been paused, and not know that it is deposed, nor of the nodes that have joined since.
+// The body has the metadata group and the version of the caller's map; older builds send none. A
+// leader of that group with an older map may have been paused, and not know that it is deposed, nor
+// of the nodes that have joined since. Forgotten nodes that have rebuilt the group get an answer.
 func (ms *membership) serveRemoved(
 	_ context.Context, from bus.Identity, body []byte,
 ) ([]byte, error) {
@@ -781,8 +782,9 @@ func (ms *membership) serveRemoved(
 	if !member.Replica().HasLeft(id) {
 		return []byte("no"), nil
 	}
-	version, _ := strconv.ParseUint(string(body), 10, 64)
-	if m := member.Map(); m == nil || m.Version < version {
+	var group, version uint64
+	_, _ = fmt.Sscan(string(body), &group, &version)
+	if m := member.Map(); m == nil || m.MetaGroup() == group && m.Version < version {
 		return nil, errors.New("the caller has a newer map")
 	}
 	return []byte("yes"), nil
