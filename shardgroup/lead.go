@@ -150,7 +150,7 @@ type leaderTerm struct {
 
 	// when the disk became full, or a hand-over was last tried for that reason; zero: not full
 	fullSince   time.Time
-	handingOver busy      // for a full disk or a move; config may be busy for as long as a copy takes
+	handingOver busy      // apart from config, which may be busy for as long as a copy takes
 	lastDetour  time.Time // see detour
 	noSuccessor sync.Once // logs that no member can take over from a full disk
 	comparing   busy      // compareStates is at work

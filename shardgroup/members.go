@@ -75,32 +75,42 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	if r.askWitness(ctx, m, c, peers) && w.witness == "" && w.otherHost {
 		w.placed = false // the map is about to name one
 	}
-	r.makeWay(ctx, w, w.stepIfMoved(m, g.opt.ServerID, c, peers))
+	r.startHandOver(ctx, w, w.stepIfMoved(m, g.opt.ServerID, c, peers))
 	s := nextStep(g.opt.ServerID, c, w, peers)
-	if s.kind == stepTransfer && w.hasMoved(g.opt.ServerID) {
-		return // makeWay does that
+	if s.kind == stepTransfer {
+		r.startHandOver(ctx, w, s)
+		return
 	}
-	if s.kind == stepNone || r.tooEarly(s, m) || !r.config.start() {
+	if s.kind == stepNone || !r.upToDate(m) || !r.config.start() {
 		return
 	}
 	r.wg.Go(func() {
 		defer r.config.finish()
-		switch {
-		case s.kind == stepTransfer:
-			g.transferToLeave(ctx, w)
-		case !r.waitsForApplying(ctx, s):
-			if err := g.takeStep(ctx, s); err != nil {
-				g.log.Warn("a membership change failed", "change", s.kind, "server", s.server,
-					"error", err)
-			}
+		if r.waitsForApplying(ctx, s) {
+			return
+		}
+		if err := g.takeStep(ctx, s); err != nil {
+			g.log.Warn("a membership change failed", "change", s.kind, "server", s.server, "error",
+				err)
 		}
 	})
 }
 
-// transferToLeave hands over from a leader that must go, if a candidate is ready.
-func (g *Group) transferToLeave(ctx context.Context, w wanted) {
-	g.transferIfReady(ctx, w.candidates(g.opt.ServerID), func(to string) {
-		g.log.Info("this node leaves its group: handing over", "to", to)
+// startHandOver has a leader that must go hand over in the background, unless s is no step.
+func (r *leaderTerm) startHandOver(ctx context.Context, w wanted, s step) {
+	if s.kind == stepNone || !r.handingOver.start() {
+		return
+	}
+	g := r.g
+	r.wg.Go(func() {
+		defer r.handingOver.finish()
+		if s.kind == stepDetour {
+			r.detour(ctx, s.server)
+			return
+		}
+		g.transferIfReady(ctx, w.candidates(g.opt.ServerID), func(to string) {
+			g.log.Info("this node leaves its group: handing over", "to", to)
+		})
 	})
 }
 
@@ -115,15 +125,15 @@ func (r *leaderTerm) reportRemoved(ctx context.Context, m *slotmap.Map, w wanted
 	switch {
 	case removed == "" && former == "" || !member.ChangesCommitted(r.term):
 	case removed != "":
-		r.letGo(ctx, m.DropMember(removed, id))
+		r.reportIfLeading(ctx, m.DropMember(removed, id))
 	default:
-		r.letGo(ctx, m.DropFormer(former, id))
+		r.reportIfLeading(ctx, m.DropFormer(former, id))
 	}
 }
 
-// letGo sends such a report, in the background, once a majority has answered. A leader that was
-// paused may not know that it is deposed, nor of the members that its successors have added.
-func (r *leaderTerm) letGo(ctx context.Context, report slotmap.Change) {
+// reportIfLeading reports a removal, in the background, once a majority has answered. A leader that
+// was paused may not know that it is deposed, nor of the members that its successors have added.
+func (r *leaderTerm) reportIfLeading(ctx context.Context, report slotmap.Change) {
 	if !r.calls.removals.start() {
 		return
 	}
@@ -186,11 +196,6 @@ func (r *leaderTerm) firstSeen(c replica.Configuration, lastIndex uint64) map[st
 		}
 	}
 	return r.since
-}
-
-// tooEarly reports whether a step has to wait.
-func (r *leaderTerm) tooEarly(s step, m *slotmap.Map) bool {
-	return s.kind != stepTransfer && !r.upToDate(m)
 }
 
 // takeStep changes the configuration.

@@ -15,7 +15,7 @@ import (
 // leader that must go:
 //
 //   - it does not wait for a map from after its election, which takes a metadata leader;
-//   - nor for changes of the configuration: a promotion may fail for as long as a copy takes;
+//   - nor for a promotion, which may wait for its learner for as long as a copy takes;
 //   - it also hands over to a member that is being forgotten, which can serve meanwhile;
 //   - if it hears none of those candidates, but the map shows one without a fault, their link may
 //     be cut. Then it hands over to any other voter, once in a node time-out (detour). That one
@@ -55,21 +55,6 @@ func (w *wanted) stepIfMoved(
 		return step{stepDetour, to}
 	}
 	return step{}
-}
-
-// makeWay takes that step in the background, beside any change of the configuration.
-func (r *leaderTerm) makeWay(ctx context.Context, w wanted, s step) {
-	if s.kind == stepNone || !r.handingOver.start() {
-		return
-	}
-	r.wg.Go(func() {
-		defer r.handingOver.finish()
-		if s.kind == stepDetour {
-			r.detour(ctx, s.server)
-		} else {
-			r.g.transferToLeave(ctx, w)
-		}
-	})
 }
 
 // detour hands over to a voter that serves no client either. The caller has started r.handingOver.

@@ -127,8 +127,8 @@ func (g *Group) Removed(ctx context.Context) bool { return g.askLeader(ctx) == "
 // askLeader returns the leader's answer from serveMember, "" if there is none. A member that was
 // removed while it was away hears from no leader, so it looks the leader up in the map.
 //
-// It does not ask one from before its last entry. That leader may have been paused, and not know
-// that it is deposed. It would take a member that came after its time for removed.
+// The map's leader is not asked if its term is older than this member's last entry. It may have
+// been paused, and know neither that it is deposed nor that this member was added.
 func (g *Group) askLeader(ctx context.Context) string {
 	leader, _ := g.replica.Leader()
 	if m := g.dep.Topology.Map(); leader == "" && m.Group(g.opt.ID) != nil {

@@ -40,6 +40,7 @@ func TestDeposedMasterLetsNobodyGo(t *testing.T) {
 
 		c.Kill(successor) // for good
 		refused(t, c, other, "the work goes on", "CLUSTER", "FORGET", string(c.Node(fresh).Self()))
+		wantUnaware(t, c.leadsGroup(deposed, group))
 		c.Net.HealAll()
 		time.Sleep(3 * time.Second)
 		c.Kill(deposed)
@@ -93,6 +94,7 @@ func TestDeposedMasterLetsNobodyReset(t *testing.T) {
 		moves.Wait()
 		time.Sleep(5 * time.Second)
 		refused(t, c, fresh, "it leaves the cluster as soon as", "CLUSTER", "RESET")
+		wantUnaware(t, c.leadsGroup(deposed, group))
 		c.Net.HealBoth(c.Name(deposed), c.Name(fresh))
 		refused(t, c, fresh, "it leaves the cluster as soon as", "CLUSTER", "RESET")
 
@@ -128,6 +130,7 @@ func TestDeposedMetadataLeaderLetsNobodyReset(t *testing.T) {
 			leader, lost = lost, leader
 		}
 		c.Kill(lost) // for good
+		wantUnaware(t, c.leadsMeta(deposed))
 		c.Net.HealBoth(c.Name(deposed), c.Name(fresh))
 		c.Net.Delay(c.Name(leader), c.Name(fresh), 5*time.Millisecond) // the deposed one answers first
 		do(t, c, fresh, "CLUSTER", "RESET")
@@ -140,6 +143,14 @@ func TestDeposedMetadataLeaderLetsNobodyReset(t *testing.T) {
 			return c.Call(leader, "ACL", "SETUSER", "alice").Err == nil
 		})
 	})
+}
+
+// wantUnaware ends a test whose deposed leader does not believe any more that it leads.
+func wantUnaware(t *testing.T, leads bool) {
+	t.Helper()
+	if !leads {
+		t.Fatal("the leader knows that it is deposed: the test shows nothing")
+	}
 }
 
 // votesIn reports whether a host's data member of a group has a vote by its own log.

@@ -210,6 +210,7 @@ func TestMovedLeaderGivesNoMajorityToADeposedMaster(t *testing.T) {
 		for _, h := range removed {
 			replicateSoon(t, c, h, deposed)
 		}
+		wantUnaware(t, c.leadsGroup(deposed, group))
 		for _, h := range removed {
 			c.Net.HealBoth(c.Name(h), c.Name(deposed))
 		}

@@ -405,6 +405,9 @@ func (r *Replica) awaitQuickMajority(ctx context.Context, v voteChange) error {
 		peer := r.evidence.contact(id, term)
 		return id == r.options.ID || peer.matched > before && peer.roundTrip < r.options.leaderLease()
 	}
+	if r.transfer.refusing.Load() { // the successor would lack the barrier
+		return ErrBusy
+	}
 	r.FeedWitnesses()
 	_ = r.barrier() // its result says nothing about the new voters
 	if r.pollWhileStoring(ctx, v, func() bool {

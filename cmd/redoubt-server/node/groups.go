@@ -24,7 +24,8 @@ import (
 // Which members of groups run here. The map says of which group this node is a data member, and of
 // which groups a witness; reconcile starts the missing members. A member that the map no longer
 // lists keeps running until the group's leader has removed it from Raft's configuration, which may
-// need its vote. Then it is stopped, and its store is deleted.
+// need its vote. Then, once the map has the term of its last entry (hasTermOf), it is stopped, and
+// its store is deleted.
 
 const (
 	groupPrefix   = "group-"   // store names of data members
@@ -399,7 +400,7 @@ func (r removal) stillValid(g *shardgroup.Group) bool {
 
 // checkRemovals returns a removal for each running member that the map no longer lists. It is
 // confirmed if the group has ended and no missed member can bring it back, or if its leader has
-// taken the member out of Raft's configuration, and the map has its term.
+// taken the member out of Raft's configuration, and the map has the term of its last entry.
 func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
 	removals := make(map[*shardgroup.Group]removal)
 	m := gs.topology.Map()

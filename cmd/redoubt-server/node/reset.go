@@ -740,8 +740,6 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) (removed, 
 	ctx, cancel := context.WithTimeout(ctx, leaveAnswerTimeout)
 	defer cancel()
 	answers := make(chan string, len(m.Nodes()))
-	now := ms.topology.Map()
-	body := fmt.Append(nil, now.MetaGroup(), now.Version)
 	for _, peer := range m.Nodes() {
 		if peer.ID == ms.topology.Self() {
 			answers <- ""
@@ -749,7 +747,7 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) (removed, 
 		}
 		ms.background(func() {
 			// A peer that does not lead returns an error, and so an empty answer.
-			answer, _ := ms.bus.Call(ctx, peer.ServerID(), methodRemoved, body)
+			answer, _ := ms.bus.Call(ctx, peer.ServerID(), methodRemoved, nil)
 			answers <- string(answer)
 		})
 	}
@@ -766,26 +764,23 @@ func (ms *membership) askRemoved(ctx context.Context, m *slotmap.Map) (removed, 
 	return false, false
 }
 
-// serveRemoved answers as the metadata leader: "yes" if the caller is out of the configuration.
-//
-// The body has the metadata group and the version of the caller's map; older builds send none. A
-// leader of that group with an older map may have been paused, and not know that it is deposed, nor
-// of the nodes that have joined since. Forgotten nodes that have rebuilt the group get an answer.
+// serveRemoved answers as the metadata leader: "yes" if the caller is out of the configuration. It
+// hears a majority first: a leader that was paused may not know that it is deposed, nor of the
+// nodes that have joined since.
 func (ms *membership) serveRemoved(
-	_ context.Context, from bus.Identity, body []byte,
+	ctx context.Context, from bus.Identity, _ []byte,
 ) ([]byte, error) {
 	member := ms.topology.metaMember()
 	if member == nil || !member.IsLeader() {
 		return nil, errors.New("this node does not lead the metadata group")
 	}
 	id := slotmap.ServerID(slotmap.NodeID(from.Node), from.Incarnation)
+	term := member.Replica().Term()
 	if !member.Replica().HasLeft(id) {
 		return []byte("no"), nil
 	}
-	var group, version uint64
-	_, _ = fmt.Sscan(string(body), &group, &version)
-	if m := member.Map(); m == nil || m.MetaGroup() == group && m.Version < version {
-		return nil, errors.New("the caller has a newer map")
+	if !member.Replica().StillLeads(ctx, term) {
+		return nil, metaraft.ErrNoLeader
 	}
 	return []byte("yes"), nil
 }
