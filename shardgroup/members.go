@@ -81,7 +81,10 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 		r.startHandOver(ctx, w, s)
 		return
 	}
-	if s.kind == stepNone || !r.upToDate(m) || !r.config.start() {
+	if s.kind == stepNone || !r.upToDate(m) {
+		return
+	}
+	if !r.config.start() {
 		return
 	}
 	r.wg.Go(func() {
