@@ -20,10 +20,7 @@ func TestDeposedMasterLetsNobodyGo(t *testing.T) {
 		replicateSoon(t, c, 1, deposed)
 		replicateSoon(t, c, 2, deposed)
 		settled(t, c)
-		c.Stop(deposed)
-		c.hosts[deposed].args = []string{"--cluster-node-timeout", "600000"}
-		start(t, c, deposed)
-		failOverTo(t, c, deposed)
+		leadWithLongTimeout(t, c, deposed)
 		group := groupOf(c, deposed)
 		time.Sleep(35 * time.Second) // no tick of the idle group is due during the pause
 
@@ -36,13 +33,16 @@ func TestDeposedMasterLetsNobodyGo(t *testing.T) {
 		replicateSoon(t, c, fresh, successor)
 		do(t, c, other, "CLUSTER", "FORGET", string(c.Node(replaced).Self()))
 		do(t, c, successor, "SET", "k", "v")
-		time.Sleep(5 * time.Second) // the metadata group has five voters again
+		await(t, "five metadata voters again", func() bool {
+			voters := c.Node(other).MetaVoters()
+			return len(voters) == 5 && !slices.Contains(voters, c.Node(deposed).Self())
+		})
 
 		c.Kill(successor) // for good
 		refused(t, c, other, "the work goes on", "CLUSTER", "FORGET", string(c.Node(fresh).Self()))
 		wantUnaware(t, c.leadsGroup(deposed, group))
 		c.Net.HealAll()
-		time.Sleep(3 * time.Second)
+		time.Sleep(3 * time.Second) // for the report that must not come
 		c.Kill(deposed)
 		c.hosts[deposed].args = nil
 		back(t, c, deposed)
@@ -60,10 +60,7 @@ func TestDeposedMasterLetsNobodyReset(t *testing.T) {
 		replicateSoon(t, c, 1, deposed)
 		replicateSoon(t, c, 2, deposed)
 		settled(t, c)
-		c.Stop(deposed)
-		c.hosts[deposed].args = []string{"--cluster-node-timeout", "600000"}
-		start(t, c, deposed)
-		failOverTo(t, c, deposed)
+		leadWithLongTimeout(t, c, deposed)
 		do(t, c, deposed, "SET", "k", "v")
 		group := groupOf(c, deposed)
 		time.Sleep(35 * time.Second) // no tick of the idle group is due during the pause
@@ -79,6 +76,7 @@ func TestDeposedMasterLetsNobodyReset(t *testing.T) {
 		}
 		successor, other := 1, 2
 		for end := time.Now().Add(time.Minute); !c.votesIn(fresh, group); time.Sleep(time.Millisecond) {
+			// Not await, which looks too seldom: the hand-over follows the vote at once.
 			if time.Now().After(end) {
 				t.Fatal("the new member gets no vote")
 			}
@@ -92,7 +90,7 @@ func TestDeposedMasterLetsNobodyReset(t *testing.T) {
 			t.Fatal("the map has another master: the test shows nothing")
 		}
 		moves.Wait()
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // past the time-outs, so that the new member knows no leader
 		refused(t, c, fresh, "it leaves the cluster as soon as", "CLUSTER", "RESET")
 		wantUnaware(t, c.leadsGroup(deposed, group))
 		c.Net.HealBoth(c.Name(deposed), c.Name(fresh))
@@ -120,7 +118,9 @@ func TestDeposedMetadataLeaderLetsNobodyReset(t *testing.T) {
 			together(t, c, h+1, deposed, h)
 		}
 		await(t, "three voters", func() bool { return len(c.Node(1).MetaVoters()) == 3 })
-		time.Sleep(time.Second)
+		await(t, "all know of them", func() bool {
+			return len(c.Node(deposed).MetaVoters()) == 3 && len(c.Node(2).MetaVoters()) == 3
+		})
 
 		isolateUntilFailed(t, c, deposed, 1)
 		meet(t, c, fresh, 1)
@@ -143,6 +143,16 @@ func TestDeposedMetadataLeaderLetsNobodyReset(t *testing.T) {
 			return c.Call(leader, "ACL", "SETUSER", "alice").Err == nil
 		})
 	})
+}
+
+// leadWithLongTimeout makes a host its group's master, with a node time-out so long that it does
+// not notice being cut off. That stands for a pause in which its clocks stop.
+func leadWithLongTimeout(t *testing.T, c *Cluster, host int) {
+	t.Helper()
+	c.Stop(host)
+	c.hosts[host].args = []string{"--cluster-node-timeout", "600000"}
+	start(t, c, host)
+	failOverTo(t, c, host)
 }
 
 // wantUnaware ends a test whose deposed leader does not believe any more that it leads.

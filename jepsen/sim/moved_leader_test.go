@@ -154,7 +154,11 @@ func besideASlowLearner(t *testing.T, f func(t *testing.T, c *Cluster, master, s
 			}
 		}
 		replicateSoon(t, c, moved, other)
-		time.Sleep(time.Second)
+		await(t, "the copy has begun", func() bool {
+			group := groupOf(c, master)
+			witness := c.witnessOf(master, group)
+			return witness >= 0 && c.Node(witness).WitnessLog(group) > 0
+		})
 		f(t, c, master, stays, moved)
 		if c.votes(stays, c.witnessOf(stays, groupOf(c, stays))) {
 			t.Error("the witness has its vote: the test shows nothing")
@@ -183,10 +187,7 @@ func TestMovedLeaderGivesNoMajorityToADeposedMaster(t *testing.T) {
 			replicateSoon(t, c, h, deposed)
 		}
 		settled(t, c)
-		c.Stop(deposed)
-		c.hosts[deposed].args = []string{"--cluster-node-timeout", "600000"}
-		start(t, c, deposed)
-		failOverTo(t, c, deposed)
+		leadWithLongTimeout(t, c, deposed)
 		group := groupOf(c, deposed)
 
 		c.Isolate(deposed)
@@ -195,7 +196,7 @@ func TestMovedLeaderGivesNoMajorityToADeposedMaster(t *testing.T) {
 			moves.Go(func() { c.Call(h, "CLUSTER", "REPLICATE", string(c.Node(h+4).Self())) })
 		}
 		moves.Wait()
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // for the removals, and the deletions that must not follow
 		leader := slices.IndexFunc(c.allBut(), func(h int) bool {
 			return h != deposed && c.leadsGroup(h, group)
 		})

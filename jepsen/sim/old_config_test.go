@@ -158,10 +158,7 @@ func TestOldConfigFileGivesNoMajorityToADeposedMaster(t *testing.T) {
 	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
 		const deposed, other, moved, successor = 0, 1, 3, 4
 		id, key := groupOf(c, deposed), keyOf(0)
-		c.Stop(deposed)
-		c.hosts[deposed].args = []string{"--cluster-node-timeout", "600000"}
-		start(t, c, deposed)
-		failOverTo(t, c, deposed)
+		leadWithLongTimeout(t, c, deposed)
 		do(t, c, deposed, "SET", key, "old")
 		do(t, c, moved, "CLUSTER", "SAVECONFIG")
 		putBack := c.backUpConfig(t, moved)
