@@ -316,19 +316,24 @@ func (g *changingGroup) servers(voter bool) (hosts []int) {
 }
 
 // oneOf draws one of the hosts, with some exceptions; -1 if there is none.
-func (g *changingGroup) oneOf(hosts []int, but ...int) int {
+func (r reshaper) oneOf(hosts []int, but ...int) int {
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h int) bool { return slices.Contains(but, h) })
 	if len(hosts) == 0 {
 		return -1
 	}
-	return hosts[g.rng.IntN(len(hosts))]
+	return hosts[r.rng.IntN(len(hosts))]
 }
 
 // describe lists the group's servers by their hosts.
 func (g *changingGroup) describe() string {
-	text := "master " + strconv.Itoa(g.master) + " has"
-	for _, m := range g.status.Members {
-		server := strconv.Itoa(slices.Index(g.nodes, m.Node))
+	hostOf := func(id slotmap.NodeID) int { return slices.Index(g.nodes, id) }
+	return "master " + strconv.Itoa(g.master) + " has" + describeMembers(g.status, hostOf)
+}
+
+// describeMembers writes a witness as 1w, and a learner as (1), each after a space.
+func describeMembers(g cluster.GroupStatus, hostOf func(slotmap.NodeID) int) (text string) {
+	for _, m := range g.Members {
+		server := strconv.Itoa(hostOf(m.Node))
 		if m.Witness {
 			server += "w"
 		}

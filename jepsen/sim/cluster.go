@@ -54,6 +54,8 @@ type Cluster struct {
 	// true the process dies there.
 	applying atomic.Pointer[func(host int, entry []byte) bool]
 	probe    probe
+	// wrap, if a test has set it, is given each connection that a node has dialed to an address.
+	wrap atomic.Pointer[func(conn net.Conn, from *host, to string) net.Conn]
 }
 
 // host is one machine: its disk outlives its node.
@@ -221,6 +223,9 @@ func (n named) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		}
 	}
 	conn, err := n.Host.Dial(ctx, addr)
+	if wrap := n.c.wrap.Load(); wrap != nil && err == nil {
+		conn = (*wrap)(conn, n.self, addr)
+	}
 	if err != nil || n.self.inner == "" {
 		return conn, err
 	}

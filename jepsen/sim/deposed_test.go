@@ -111,7 +111,7 @@ func TestDeposedMetadataLeaderLetsNobodyReset(t *testing.T) {
 		const deposed, fresh = 0, 3
 		do(t, c, deposed, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
 		c.Stop(deposed)
-		c.hosts[deposed].args = []string{"--cluster-node-timeout", "600000"}
+		c.hosts[deposed].args = longTimeout
 		back(t, c, deposed)
 		for _, h := range []int{1, 2} {
 			meet(t, c, h, deposed)
@@ -145,12 +145,15 @@ func TestDeposedMetadataLeaderLetsNobodyReset(t *testing.T) {
 	})
 }
 
-// leadWithLongTimeout makes a host its group's master, with a node time-out so long that it does
-// not notice being cut off. That stands for a pause in which its clocks stop.
+// longTimeout is a node time-out so long that a leader does not notice being cut off. That stands
+// for a pause in which its clocks stop.
+var longTimeout = []string{"--cluster-node-timeout", "600000"}
+
+// leadWithLongTimeout makes a host its group's master, with longTimeout.
 func leadWithLongTimeout(t *testing.T, c *Cluster, host int) {
 	t.Helper()
 	c.Stop(host)
-	c.hosts[host].args = []string{"--cluster-node-timeout", "600000"}
+	c.hosts[host].args = longTimeout
 	start(t, c, host)
 	failOverTo(t, c, host)
 }
