@@ -100,19 +100,27 @@ func (g *Group) awaitSuccessor(ctx context.Context, data []string) successor {
 }
 
 // transferIfReady hands over to a readySuccessor, if there is one. It passes over members whose
-// disks stall: the leadership would come back at once, and each round would stop writes anew.
+// disks stall: the leadership would come back at once, and each round would stop writes anew. It
+// also passes over those that refuse for want of connections.
 func (g *Group) transferIfReady(ctx context.Context, data []string, announce func(to string)) {
 	data = slices.DeleteFunc(g.successors(data), func(id string) bool { return g.askStalls(ctx, id) })
-	to, answers := g.readySuccessor(ctx, data)
-	if !answers {
-		to = g.bestSuccessor(data)
-	}
-	if to.id == "" {
-		return
-	}
-	announce(to.id)
-	if err := g.replica.TransferAfter(ctx, to.id, to.due); err != nil {
-		g.log.Warn("handing over failed", "to", to.id, "error", err)
+	for {
+		to, answers := g.readySuccessor(ctx, data)
+		if !answers {
+			to = g.bestSuccessor(data)
+		}
+		if to.id == "" {
+			return
+		}
+		announce(to.id)
+		err := g.replica.TransferAfter(ctx, to.id, to.due)
+		if err != nil {
+			g.log.Warn("handing over failed", "to", to.id, "error", err)
+		}
+		if !errors.Is(err, replica.ErrUnreachable) {
+			return
+		}
+		data = slices.DeleteFunc(data, func(id string) bool { return id == to.id })
 	}
 }
 

@@ -151,7 +151,7 @@ type memberView interface {
 	// campaign makes this member a candidate at once, if it follows a leader that is silent.
 	campaign()
 	// connectToVoters connects to the other voters, and calls done then. It does not wait.
-	connectToVoters(done func())
+	connectToVoters(done func(error))
 	// mute returns an error while this member has failed or resigned, or its disk stalls.
 	mute() error
 }

@@ -41,7 +41,7 @@ func (s *standIn) termOf(index uint64) (uint64, bool) {
 	return s.snap.term, index == s.snap.index && index > 0
 }
 func (s *standIn) isCandidate() bool                        { return s.candidate }
-func (s *standIn) connectToVoters(done func())              { done() }
+func (s *standIn) connectToVoters(done func(error))         { done(nil) }
 func (s *standIn) campaign()                                { s.campaigns++ }
 func (s *standIn) checkNewcomer(*raft.AppendEntriesRequest) {}
 func (s *standIn) witness(string) bool                      { return s.noData }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,7 +16,8 @@ import (
 // How a leader hands over (Raft thesis, section 3.10). Writes go on during the first two steps.
 //
 //  1. The leader announces the transfer (announceTransfer). The successor connects to the other
-//     voters (connectToVoters): a new connection takes up to four round trips.
+//     voters (connectToVoters): a new connection takes up to four round trips. One that has
+//     failed to connect refuses: it could only depose the leader, at each attempt anew.
 //  2. The successor has to get the entries that the log had when the leader began to wait for it.
 //     So one to which no entries get through never stops the writes.
 //  3. The leader refuses proposals from here on, and waits until the successor has the whole log.
@@ -38,7 +40,7 @@ func (o Options) transferLimit() time.Duration {
 	return max(o.election(), min(4*o.election(), 5*time.Second))
 }
 
-// transferState is what a member keeps of the transfers that it has begun.
+// transferState is what a member keeps of transfers, most of it of those that it has begun.
 type transferState struct {
 	refusing atomic.Bool               // proposals are refused
 	count    atomic.Uint64             // how many transfers the library was asked for
@@ -47,6 +49,8 @@ type transferState struct {
 	noLease  atomic.Uint64             // the term whose lease a transfer took away
 	pending  atomic.Bool               // TimeoutNow waits for its answer
 	accepted atomic.Pointer[time.Time] // when the latest TimeoutNow was sent that a peer accepted
+
+	unconnected atomic.Bool // of a successor: connectToVoters has not reached a majority
 }
 
 // Transfer hands leadership to a caught-up voter, after the change of the configuration that is
@@ -279,7 +283,7 @@ func (f *filter) timeoutNow(rpc raft.RPC, req *raft.TimeoutNowRequest) (answered
 	case f.tooFarBehind(term):
 		answer(errBehind)
 	case term == noTerm:
-		f.member.connectToVoters(func() { answer(nil) })
+		f.member.connectToVoters(answer)
 	default:
 		return false
 	}
@@ -295,33 +299,49 @@ func (f *filter) tooFarBehind(term uint64) bool {
 	return f.behind() && f.commitTerm >= f.member.Term()
 }
 
+// errUnconnected refuses the announcement of a transfer.
+var errUnconnected = errors.New("this member cannot connect to a majority of the voters")
+
 // connectToVoters opens, in the background, the connections for an election and for the term after
-// it. It calls done when they reach a majority, or after an election time.
-func (r *Replica) connectToVoters(done func()) {
-	c := r.Configuration()
-	reached := make(chan struct{}, len(c.Servers))
-	for _, s := range c.Servers {
-		if s.Voter && s.ID != r.options.ID {
-			r.spawn(func() {
-				var dials sync.WaitGroup
-				dials.Go(func() { r.transport.dialAhead(s.ID) })
-				err := r.transport.announceTransfer(s.ID) // only for the connection
-				if dials.Wait(); err == nil {
-					reached <- struct{}{}
-				}
-			})
-		}
+// it. It calls done when they reach a majority, or after an election time. Distant voters may take
+// longer, so done gets an error only if the latest attempt that has ended was a failure.
+func (r *Replica) connectToVoters(done func(error)) {
+	voters := r.Configuration().VoterIDs()
+	missing := len(voters) / 2
+	others := slices.DeleteFunc(voters, func(id string) bool { return id == r.options.ID })
+	reached := make(chan bool, len(others))
+	for _, id := range others {
+		r.spawn(func() {
+			var dials sync.WaitGroup
+			dials.Go(func() { r.transport.dialAhead(id) })
+			err := r.transport.announceTransfer(id) // only for the connection
+			dials.Wait()
+			reached <- err == nil
+		})
 	}
+	ctx, connected := context.WithTimeout(r.ctx, r.options.election())
 	r.spawn(func() {
-		ctx, cancel := context.WithTimeout(r.ctx, r.options.election())
-		defer cancel()
-		for range c.Voters() / 2 {
+		for open := len(others); open > 0 && missing > 0; open-- {
 			select {
-			case <-reached:
-			case <-ctx.Done():
+			case ok := <-reached:
+				if ok {
+					missing--
+				}
+			case <-r.ctx.Done():
+				return
 			}
 		}
-		done()
+		if r.transfer.unconnected.Store(missing > 0); missing == 0 {
+			connected()
+		}
+	})
+	r.spawn(func() {
+		defer connected()
+		if <-ctx.Done(); r.transfer.unconnected.Load() {
+			done(errUnconnected)
+		} else {
+			done(nil)
+		}
 	})
 }
 
