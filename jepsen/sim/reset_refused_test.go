@@ -875,3 +875,38 @@ func TestResetBehindALinkThatHeals(t *testing.T) {
 		})
 	}
 }
+
+// The metadata leader is cut off as it gives the third vote. Only its own log has that entry, so
+// the others still count its vote as one of two.
+func TestResetOfALeaderWhoseThirdVoterIsNotCommitted(t *testing.T) {
+	bare(t, 3, func(t *testing.T, c *Cluster) {
+		const leader, second, third = 0, 1, 2
+		do(t, c, leader, "CLUSTER", "ADDSLOTSRANGE", "0", "16383") // so that the others join it
+		meet(t, c, second, leader)
+		together(t, c, 2, leader, second)
+		for _, h := range c.allBut(leader) { // so that the cut comes before the entry
+			c.Net.Delay(c.Name(leader), c.Name(h), 10*time.Millisecond)
+		}
+		var meeting sync.WaitGroup
+		meeting.Go(func() { c.Call(third, "CLUSTER", "MEET", c.IP(leader), strconv.Itoa(clientPort)) })
+		for end := time.Now().Add(time.Minute); len(c.Node(leader).MetaVoters()) < 3; {
+			if time.Now().After(end) {
+				t.Fatal("the third vote is not given")
+			}
+			time.Sleep(time.Millisecond) // not await, which looks too seldom
+		}
+		c.Isolate(leader)
+		meeting.Wait()
+		for _, h := range c.allBut(leader) {
+			c.Net.Reset(c.Name(leader), c.Name(h))
+			if len(c.Node(h).MetaVoters()) > 2 {
+				t.Fatalf("host %d has the entry: the test shows nothing", h)
+			}
+		}
+		refused(t, c, leader, "needs this node's vote", "CLUSTER", "RESET")
+		c.Net.HealAll()
+		await(t, "the map can be changed", func() bool {
+			return c.Call(second, "CLUSTER", "BUMPEPOCH").Err == nil
+		})
+	})
+}
