@@ -55,6 +55,7 @@ func (m *Member) supervise() {
 
 // startController starts a controller; the function it returns stops it and waits.
 func (m *Member) startController(term uint64) (stop func()) {
+	m.ledIn.Store(term)
 	ctx, cancel := context.WithCancel(m.ctx)
 	c := &controller{m: m, since: map[string]time.Time{}, reachability: newReachability()}
 	done := make(chan struct{})
@@ -308,4 +309,11 @@ func (m *Member) HasNoEntry(server string) bool {
 	_, listed := m.replica.Configuration().Find(server)
 	added, _ := m.addedIn.Load(server)
 	return leads && (!listed || added == term) && m.replica.Matched(server) == 0
+}
+
+// AwaitsThirdVoter reports whether two voters are committed, and this member's log ends with
+// entries that it wrote as their leader. One that gives a third vote may have reached nobody.
+func (m *Member) AwaitsThirdVoter() bool {
+	c := m.replica.CommittedConfiguration()
+	return c != nil && c.Voters() == 2 && m.replica.Last().Term == m.ledIn.Load()
 }

@@ -686,7 +686,7 @@ func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 		return false
 	}
 	if !ms.mayBeMarkedLeaving(me, member) && !mayHaveTwoVoters(m, member) &&
-		!ms.metaMajorityAnswers(ctx, m, c) {
+		!member.AwaitsThirdVoter() && !ms.metaMajorityAnswers(ctx, m, c) {
 		return false
 	}
 	if removed, _ := ms.askRemoved(ctx, m); removed {
