@@ -64,6 +64,20 @@ func TestRemovalWaitsForAnEndingGroup(t *testing.T) {
 	}
 }
 
+// A deposed master may get a map without its node just as its witness is due to be moved.
+func TestNoOtherWitnessForAForgottenMaster(t *testing.T) {
+	s := &planScenario{}
+	s.build(t, "a group=A slots=0-9 voter\nb group=A voter\nc group=C voter\nd group=D learner")
+	s.settle(t)
+	m := s.view.Map
+	if n := len(otherWitnesses(m, m.Group("A"), "a")); n != 1 {
+		t.Errorf("%d nodes for a master in the map", n)
+	}
+	if n := len(otherWitnesses(m, m.Group("A"), "forgotten")); n != 0 {
+		t.Errorf("%d nodes for a forgotten master", n)
+	}
+}
+
 type planScenario struct {
 	view    View
 	lagging map[string]bool

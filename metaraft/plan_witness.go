@@ -83,8 +83,11 @@ func OtherWitness(m *slotmap.Map, g *slotmap.Group) slotmap.NodeID {
 
 // otherWitnesses returns the nodes that may replace a witness which its master does not hear, the
 // best first. None is more likely to fail together with the master: the silent witness can still
-// elect the replica.
+// elect the replica. A deposed master may have been forgotten, and gets none.
 func otherWitnesses(m *slotmap.Map, g *slotmap.Group, master slotmap.NodeID) (all []*slotmap.Node) {
+	if m.Node(master) == nil {
+		return nil
+	}
 	p, alone := planner{Map: m}, &slotmap.Group{Members: []slotmap.NodeID{master}}
 	present, load := m.Node(g.Witness), witnessLoad(m)
 	for seen := []slotmap.NodeID{g.Witness}; ; {
