@@ -74,7 +74,7 @@ var (
 	errStaleTransfer = errors.New("transfer of leadership by somebody who does not lead here")
 	errUnknownRPC    = errors.New("unknown request")
 	errFailed        = errors.New("this member has failed")
-	errCandidate     = errors.New("a candidate takes no entries and no snapshot")
+	errCandidate     = errors.New("a candidate takes no entries, no snapshot and no transfer")
 )
 
 var errGivenUp = errors.New("the same was asked again")

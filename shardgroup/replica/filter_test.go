@@ -305,6 +305,18 @@ func TestFilterAnswersAnnouncements(t *testing.T) {
 	})
 }
 
+// A candidate makes no connections for a transfer, and may follow again when TimeoutNow comes. So
+// its answer to an announcement must not let the transfer go on.
+func TestCandidateRefusesAnnouncements(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newFilter(&standIn{term: 5, leader: "a:1", candidate: true}, time.Second)
+		h := raft.RPCHeader{ID: []byte("a:1"), Addr: binary.BigEndian.AppendUint64(nil, noTerm)}
+		if o := ask(g, &raft.TimeoutNowRequest{RPCHeader: h}, ""); !errors.Is(o.refused, errCandidate) {
+			t.Errorf("%+v", o)
+		}
+	})
+}
+
 // The library shows a new term only when that is on the disk. A request to take over that comes
 // meanwhile is of the past all the same: the new leader has a lease.
 func TestLateTransferBehindANewLeader(t *testing.T) {

@@ -142,7 +142,7 @@ func (t transfer) announce(ctx context.Context) error {
 	switch err := t.await(ctx, answered); {
 	case err != nil:
 		return err
-	case hasTextOf(answer, errBehind):
+	case hasTextOf(answer, errBehind), hasTextOf(answer, errCandidate):
 		return fmt.Errorf("%s: %w", t.to, ErrNotCaughtUp)
 	case answer != nil:
 		return fmt.Errorf("%s: %w: %w", t.to, ErrUnreachable, answer)
@@ -247,7 +247,7 @@ func (t *transport) TimeoutNow(
 }
 
 // announceTransfer has a follower of this member connect to the voters. Any other peer does
-// nothing. Either way the library has a connection to the peer afterwards.
+// nothing, and a candidate says so. The library has a connection to the peer afterwards.
 func (t *transport) announceTransfer(peer string) error {
 	if err := t.sendTimeoutNow(peer, noTerm); !hasTextOf(err, errStaleTransfer) {
 		return err
@@ -272,6 +272,10 @@ func (t *transport) sendTimeoutNow(peer string, term uint64) error {
 // and not show that term yet.
 func (f *filter) timeoutNow(rpc raft.RPC, req *raft.TimeoutNowRequest) (answered bool) {
 	answer := func(err error) { rpc.Respond(&raft.TimeoutNowResponse{RPCHeader: header()}, err) }
+	if f.member.isCandidate() { // errStaleTransfer would pass for the answer of an older build
+		answer(errCandidate)
+		return true
+	}
 	leader, follows := f.member.following()
 	if !follows || string(req.ID) != leader || len(req.Addr) != 8 {
 		answer(errStaleTransfer)
@@ -306,6 +310,26 @@ var errUnconnected = errors.New("this member cannot connect to a majority of the
 // it. It calls done when they reach a majority, or after an election time. Distant voters may take
 // longer, so done gets an error only if the latest attempt that has ended was a failure.
 func (r *Replica) connectToVoters(done func(error)) {
+	ctx, cancel := context.WithTimeout(r.ctx, r.options.election())
+	r.spawn(func() {
+		connected := r.reachesMajority()
+		if r.transfer.unconnected.Store(!connected); connected {
+			cancel()
+		}
+	})
+	r.spawn(func() {
+		defer cancel()
+		if <-ctx.Done(); r.transfer.unconnected.Load() {
+			done(errUnconnected)
+		} else {
+			done(nil)
+		}
+	})
+}
+
+// reachesMajority connects to all other voters. It returns as soon as they are a majority together
+// with this member, or all attempts have ended.
+func (r *Replica) reachesMajority() bool {
 	voters := r.Configuration().VoterIDs()
 	missing := len(voters) / 2
 	others := slices.DeleteFunc(voters, func(id string) bool { return id == r.options.ID })
@@ -316,33 +340,20 @@ func (r *Replica) connectToVoters(done func(error)) {
 			dials.Go(func() { r.transport.dialAhead(id) })
 			err := r.transport.announceTransfer(id) // only for the connection
 			dials.Wait()
-			reached <- err == nil
+			reached <- err == nil || hasTextOf(err, errCandidate)
 		})
 	}
-	ctx, connected := context.WithTimeout(r.ctx, r.options.election())
-	r.spawn(func() {
-		for open := len(others); open > 0 && missing > 0; open-- {
-			select {
-			case ok := <-reached:
-				if ok {
-					missing--
-				}
-			case <-r.ctx.Done():
-				return
+	for open := len(others); open > 0 && missing > 0; open-- {
+		select {
+		case ok := <-reached:
+			if ok {
+				missing--
 			}
+		case <-r.ctx.Done():
+			return false
 		}
-		if r.transfer.unconnected.Store(missing > 0); missing == 0 {
-			connected()
-		}
-	})
-	r.spawn(func() {
-		defer connected()
-		if <-ctx.Done(); r.transfer.unconnected.Load() {
-			done(errUnconnected)
-		} else {
-			done(nil)
-		}
-	})
+	}
+	return missing == 0
 }
 
 // endLease ends the lease of the term in which a transfer was begun, and returns that term. It is
