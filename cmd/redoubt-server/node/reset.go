@@ -686,7 +686,7 @@ func (ms *membership) metaNeedsVote(ctx context.Context) bool {
 		return false
 	}
 	if !ms.mayBeMarkedLeaving(me, member) && !mayHaveTwoVoters(m, member) &&
-		!member.AwaitsThirdVoter() && !ms.metaMajorityAnswers(ctx, m, c) {
+		!ms.metaMajorityAnswers(ctx, m, c) {
 		return false
 	}
 	if removed, _ := ms.askRemoved(ctx, m); removed {
@@ -708,7 +708,8 @@ func (ms *membership) metaMajorityAnswers(
 }
 
 // mayHaveTwoVoters reports whether the metadata group has two voters, or may have by now: the
-// leader takes the votes of nodes that leave or have lost their disks.
+// leader takes the votes of nodes that leave or have lost their disks. The others also count
+// two for as long as they lack the entry that gives the third vote.
 func mayHaveTwoVoters(m *slotmap.Map, member *metaraft.Member) bool {
 	m = latestMap(member, m)
 	c, staying := member.Replica().Configuration(), 0
@@ -717,7 +718,7 @@ func mayHaveTwoVoters(m *slotmap.Map, member *metaraft.Member) bool {
 			staying++
 		}
 	}
-	return c.Voters() >= 2 && staying <= 2
+	return c.Voters() >= 2 && staying <= 2 || member.AwaitsThirdVoter()
 }
 
 // mayBeMarkedLeaving reports whether the metadata leader may have this node as leaving. The node's
