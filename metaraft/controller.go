@@ -80,6 +80,8 @@ type controller struct {
 
 	seen   *slotmap.Map // the first map with the present nodes and roles
 	seenAt time.Time    // when a round first saw that map
+
+	lastSuccessor string // see View
 }
 
 // run brings the map up to date, then looks after the cluster until its context ends.
@@ -176,6 +178,9 @@ func (c *controller) round(ctx context.Context) (worked bool) {
 		defer c.keepAsking(ctx)()
 	}
 	for _, a := range actions {
+		if a.Kind == ActTransfer {
+			c.lastSuccessor = a.Server
+		}
 		err := c.act(ctx, a)
 		if slotmap.ErrorCode(err) != "" { // the map has changed since the plan was made
 			c.m.log.Debug("controller", append(a.logFields(), "refused", err)...)
@@ -244,7 +249,7 @@ func (c *controller) view(ctx context.Context, now time.Time) View {
 	v := View{
 		Map: current, Config: c.m.replica.Configuration(), Self: c.m.opt.Self,
 		Health: map[slotmap.NodeID]Health{}, Limit: c.m.opt.NodeTimeout,
-		Calm: now.Sub(c.seenAt) >= calmTime,
+		Calm: now.Sub(c.seenAt) >= calmTime, LastSuccessor: c.lastSuccessor,
 	}
 	progress, peers := c.m.replica.Progress(), map[string]replica.Peer{}
 	for _, p := range progress {

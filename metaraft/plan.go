@@ -21,7 +21,8 @@ type View struct {
 	Limit  time.Duration              // a node silent for longer has failed
 	Calm   bool                       // nodes and roles have not changed for calmTime
 
-	SlowLearners int // how many are not Ready since they were too slow for a vote
+	SlowLearners  int    // how many are not Ready since they were too slow for a vote
+	LastSuccessor string // the server to which this leader has last tried to hand over
 }
 
 // Health is what the leader knows of a node.

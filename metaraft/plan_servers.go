@@ -207,7 +207,8 @@ func (p *planner) costInstead(voters []*slotmap.Node, n *slotmap.Node) cost {
 }
 
 // handOver gives leadership to another voter if this node is being forgotten, or the map does not
-// have it any more, or only in another incarnation.
+// have it any more, or only in another incarnation. It tries the voters in turn: one that answers
+// may still be too slow to take over, or unable to call the others.
 func (p *planner) handOver() bool {
 	if self := p.Map.ByServerID(p.Self); self != nil && !self.Leaving {
 		return false
@@ -218,7 +219,8 @@ func (p *planner) handOver() bool {
 	if len(successors) == 0 {
 		return false
 	}
-	p.serverAction(ActTransfer, successors[0].ServerID())
+	last := slices.Index(successors, p.Map.ByServerID(p.LastSuccessor))
+	p.serverAction(ActTransfer, successors[(last+1)%len(successors)].ServerID())
 	return true
 }
 

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -38,6 +39,30 @@ func TestLeavingMetadataLeaderServesBesideAVoterThatCannotCall(t *testing.T) {
 		wantSteadyService(t, c, other, "CLUSTER", "BUMPEPOCH")
 		c.Net.HealAll()
 		await(t, "the leader is forgotten", func() bool { return c.Node(other).Map().Node(id) == nil })
+	})
+}
+
+// Three metadata leaders in a row are forgotten. Each asks such a voter first, and then another.
+func TestLeavingMetadataLeaderPassesOverAVoterThatCannotCall(t *testing.T) {
+	bare(t, 8, func(t *testing.T, c *Cluster) {
+		const blocked = 1
+		masterAndSpares(t, c)
+		do(t, c, 0, "CLUSTER", "FLUSHSLOTS")
+		blockCallsFrom(c, blocked)
+		stays := c.allBut(blocked)
+		for range 3 {
+			leader := -1
+			await(t, "a metadata leader", func() bool {
+				leader = slices.IndexFunc(stays, c.leadsMeta)
+				return leader >= 0
+			})
+			id := c.Node(stays[leader]).Self()
+			stays = slices.Delete(stays, leader, leader+1)
+			if voters := c.Node(blocked).MetaVoters(); !slices.Contains(voters[:2], c.Node(blocked).Self()) {
+				t.Fatal("the blocked voter is not the first successor: the test shows nothing")
+			}
+			do(t, c, stays[len(stays)-1], "CLUSTER", "FORGET", string(id))
+		}
 	})
 }
 
