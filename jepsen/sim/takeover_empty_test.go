@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -174,6 +175,37 @@ func TestEmptyOriginAsksTheMembersAfterACopy(t *testing.T) {
 		c.Kill(l.witness)
 		started()
 		c.rebuildMetaIfLost(t, former)
+		await(t, "a master", func() bool { return c.Master(0) >= 0 })
+		awaitValue(t, c, c.Master(0), "a", "200")
+	}, "--raft-snapshot-entries", "20", "--raft-trailing-entries", "5")
+}
+
+// An empty origin may wait for hours. Each attempt opens its stores several times, and on a real
+// disk each opening syncs, and reads a whole segment of the log.
+func TestEmptyOriginRestsWhileItWaits(t *testing.T) {
+	bare(t, 8, func(t *testing.T, c *Cluster) {
+		l := newLostOrigins(t, c, 200)
+		c.Kill(l.master, l.witness)
+		l.loseWithoutRoom(l.replica)
+		back(t, c, l.witness)
+		c.rebuildMetaIfLost(t, l.witness)
+		empty := c.allBut(l.master, l.replica, l.witness)[0]
+		l.join(empty)
+		beginTakeover(t, c, empty)
+		var opened atomic.Int32
+		c.hosts[empty].disk.SetFault(func(what, _ string) error {
+			if what == "open" {
+				opened.Add(1)
+			}
+			return nil
+		})
+		if Until(time.Minute, func() bool { return c.Master(0) >= 0 }) {
+			t.Fatal("the group has begun without keys")
+		}
+		if n := opened.Load(); n > 300 {
+			t.Errorf("stores were opened %d times in a minute", n)
+		}
+		back(t, c, l.replica)
 		await(t, "a master", func() bool { return c.Master(0) >= 0 })
 		awaitValue(t, c, c.Master(0), "a", "200")
 	}, "--raft-snapshot-entries", "20", "--raft-trailing-entries", "5")
