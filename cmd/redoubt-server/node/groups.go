@@ -133,6 +133,7 @@ type groups struct {
 	mayBegin      memberKey          // the generation that may begin here: no other log is longer
 	wasEmpty      memberKey          // the generation whose origin this node became with no keys
 	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a node
+	rest          originRest         // of a TAKEOVER that waits for a member with the keys
 	closing       bool
 	lacksSpace    bool       // something could not be started or written since the disk is full
 	retryAt       retryTimes // of members that have found the disk full
@@ -495,6 +496,9 @@ func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err er
 	if began.Before(gs.retryAt[s]) {
 		return true, nil
 	}
+	if gs.rest.lasts(m, s) {
+		return false, nil
+	}
 	err = gs.startGroup(m, s)
 	switch {
 	case persistence.IsDiskFull(err):
@@ -503,7 +507,10 @@ func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err er
 			gs.log.Error("a group waits for space on the disk", "group", s.group, "error", err)
 		}
 		return true, nil
-	case errors.Is(err, errWaitsForNode), errors.Is(err, errWaitsForKeys):
+	case errors.Is(err, errWaitsForKeys):
+		gs.rest = originRest{s, m, time.Now().Add(originRestTime)}
+		gs.warnOfWait(s.group, err)
+	case errors.Is(err, errWaitsForNode):
 		gs.warnOfWait(s.group, err)
 	case errors.Is(err, errTakeoverMissed): // see resumeOlder
 	case errors.Is(err, errPassesOrigin): // passOrigin logs that

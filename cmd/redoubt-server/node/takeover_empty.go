@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -36,6 +37,22 @@ var (
 	// errPassesOrigin is returned while an empty origin leaves its group to another member.
 	errPassesOrigin = errors.New("another member has more of the group's log")
 )
+
+// originRest is the pause after an attempt that has failed with errWaitsForKeys. An attempt opens
+// the origin's stores several times, and the wait may last for hours. What ends it, a member that
+// is back or a witness that is stopped, as a rule changes the map too.
+type originRest struct {
+	member memberKey
+	m      *slotmap.Map // a newer one ends the pause
+	until  time.Time
+}
+
+const originRestTime = 3 * time.Second
+
+// lasts reports whether the next attempt to start s, by the map m, is not due yet.
+func (r originRest) lasts(m *slotmap.Map, s memberKey) bool {
+	return r.member == s && r.m == m && time.Now().Before(r.until)
+}
 
 // probeAll returns the copies that an empty origin may make: none while it has to wait, which
 // checkEmptyOrigin reports. A single copy needs no probe, since it stores nothing if it fails so.
