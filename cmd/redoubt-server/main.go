@@ -149,18 +149,19 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 		log.Warn("all data stand beside cluster-config-file, and NOT in dir: "+
 			"that disk has to last, and to have room for them", "data", storage.Path())
 	}
+	// The directory is locked, so no other process is this node. Loading the keys may take minutes.
+	if path := cfg.Process.PidFile; path != "" {
+		if err := os.WriteFile(path, []byte(strconv.Itoa(os.Getpid())+"\n"), 0o644); err != nil {
+			log.Warn("writing the pid file", "error", err)
+		}
+		defer os.Remove(path)
+	}
 	n, err := node.Start(withFailpoints(node.Deps{
 		Storage: storage, Bus: network, Logger: log, Listen: bus.ListenTCP,
 		AwaitGC: collector.NewWatch().Await, CountLong: long.count, Applying: planted(cfg),
 	}, cfg.Network.Port), live)
 	if err != nil {
 		return err
-	}
-	if path := cfg.Process.PidFile; path != "" {
-		if err := os.WriteFile(path, []byte(strconv.Itoa(os.Getpid())+"\n"), 0o644); err != nil {
-			log.Warn("writing the pid file", "error", err)
-		}
-		defer os.Remove(path)
 	}
 	// Tools that start servers in containers wait for these words of redis-server.
 	log.Info("* Ready to accept connections", "version", config.Version,
