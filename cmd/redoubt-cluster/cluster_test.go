@@ -2,7 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -46,6 +49,38 @@ func TestWithACluster(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	})
+	t.Run("a node runs, and its port is still closed", func(t *testing.T) {
+		s, err := parse("up", flags)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := stop(t.Context(), s, 1); err != nil {
+			t.Fatal(err)
+		}
+		slow := exec.Command("sh", "-c", `sleep 1; exec "$@"`, "sh", server, "--bind", "127.0.0.1",
+			"--port", strconv.Itoa(s.port(1)), "--dir", s.dir, "--pidfile", s.file(1, ".pid"),
+			"--cluster-config-file", s.file(1, ".conf"))
+		if err := slow.Start(); err != nil {
+			t.Fatal(err)
+		}
+		go func() { _ = slow.Wait() }()
+		writePid(t, s, 1, slow.Process.Pid)
+		if started, err := start(s, 1); started || err != nil {
+			t.Errorf("a second process was started: %v, %v", started, err)
+		}
+	})
+	t.Run("an old pid file names another node", func(t *testing.T) {
+		s, err := parse("up", flags)
+		if err != nil {
+			t.Fatal(err)
+		}
+		other, err := pidOf(s, 0)
+		if err := errors.Join(err, stop(t.Context(), s, 1)); err != nil {
+			t.Fatal(err)
+		}
+		writePid(t, s, 1, other)
+		do("up")
+	})
 	t.Run("slots are on their way to an empty master", func(t *testing.T) {
 		s, err := parse("drain", append(flags, strconv.Itoa(ports.Port(1))))
 		if err != nil {
@@ -86,6 +121,12 @@ func TestWithACluster(t *testing.T) {
 	t.Run("a large hash whose fields expire", func(t *testing.T) {
 		importTimedHash(t, ports.Addr(0))
 	})
+}
+
+func writePid(t *testing.T, s *settings, i, pid int) {
+	if err := os.WriteFile(s.file(i, ".pid"), fmt.Append(nil, pid), 0o644); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // importTimedHash imports a hash in parts: first with too little memory for it, then with enough.

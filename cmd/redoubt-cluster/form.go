@@ -201,7 +201,7 @@ func down(ctx context.Context, s *settings) error {
 	var errs []error
 	running := 0
 	for i := range s.count() {
-		if pid, err := pidOf(s, i); err == nil && isNode(s, pid) {
+		if pid, err := pidOf(s, i); err == nil && isNode(s, i, pid) {
 			running++
 		}
 		errs = append(errs, stop(ctx, s, i))

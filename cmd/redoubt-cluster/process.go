@@ -22,22 +22,19 @@ import (
 const (
 	pollInterval = 50 * time.Millisecond
 	portLimit    = time.Second
+	startLimit   = 20 * time.Second
 	logTail      = 5 // lines of a log that are shown when a node does not come up
 )
 
-// start launches node i unless it answers already, and reports whether it did. It fails if another
+// start launches node i unless it runs already, and reports whether it did. It fails if another
 // process holds the port, so that no unrelated server joins the cluster.
 func start(s *settings, i int) (started bool, err error) {
-	if pid, err := pidOf(s, i); err != nil || !isNode(s, pid) {
-		if err := awaitPort(s.addr(i)); err != nil {
-			return false, fmt.Errorf("port %d is in use, and not by the node of %s (%w): "+
-				"give -port for another first port", s.port(i), s.dir, err)
-		}
-	} else if c, err := s.dial(i); err == nil {
-		c.close()
-		return false, nil
-	} else if errors.Is(err, errPassword) {
+	if runs, err := awaitRunning(s, i); runs {
 		return false, err
+	}
+	if err := awaitPort(s.addr(i)); err != nil {
+		return false, fmt.Errorf("port %d is in use, and not by the node of %s (%w): "+
+			"give -port for another first port", s.port(i), s.dir, err)
 	}
 	args := []string{
 		"-", // read the password from standard input, which ps does not show
@@ -55,7 +52,7 @@ func start(s *settings, i int) (started bool, err error) {
 	}
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
-	deadline := time.After(20 * time.Second)
+	deadline := time.After(startLimit)
 	for {
 		c, err := s.dial(i)
 		if err == nil {
@@ -77,6 +74,29 @@ func start(s *settings, i int) (started bool, err error) {
 		case <-time.After(pollInterval):
 		}
 	}
+}
+
+// awaitRunning waits until the process of node i answers, or has ended: it may be loading its keys,
+// or stopping. It reports whether there is such a process.
+func awaitRunning(s *settings, i int) (runs bool, err error) {
+	pid, err := pidOf(s, i)
+	if err != nil {
+		return false, nil
+	}
+	for began := time.Now(); isNode(s, i, pid); time.Sleep(pollInterval) {
+		c, err := s.dial(i)
+		switch {
+		case err == nil:
+			c.close()
+			return true, nil
+		case errors.Is(err, errPassword):
+			return true, err
+		case time.Since(began) > startLimit:
+			return true, fmt.Errorf("the node on port %d runs as process %d, but does not answer: %w",
+				s.port(i), pid, err)
+		}
+	}
+	return false, nil
 }
 
 // portArgs are the arguments for the client port of node i, and for TLS.
@@ -124,13 +144,13 @@ func stop(ctx context.Context, s *settings, i int) error {
 	if err != nil {
 		return err
 	}
-	if !isNode(s, pid) {
+	if !isNode(s, i, pid) {
 		return os.Remove(s.file(i, ".pid"))
 	}
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
 		return fmt.Errorf("stopping process %d: %w", pid, err)
 	}
-	for isNode(s, pid) {
+	for isNode(s, i, pid) {
 		select {
 		case <-ctx.Done():
 			_ = syscall.Kill(pid, syscall.SIGKILL)
@@ -154,14 +174,15 @@ func pidOf(s *settings, i int) (int, error) {
 	return pid, nil
 }
 
-// isNode reports whether pid is alive and runs our server: process ids are used again.
-func isNode(s *settings, pid int) bool {
+// isNode reports whether pid is alive and runs node i: process ids are used again, also by another
+// node after the machine has restarted.
+func isNode(s *settings, i, pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	if errors.Is(err, os.ErrNotExist) && syscall.Kill(pid, 0) == nil {
 		return true // no /proc on this system
 	}
 	return err == nil && bytes.Contains(b, []byte("redoubt-server")) &&
-		bytes.Contains(b, []byte(s.dir))
+		bytes.Contains(b, []byte(s.file(i, ".pid")))
 }
 
 // tail is the end of a log file.
