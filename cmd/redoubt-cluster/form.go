@@ -47,7 +47,12 @@ func up(ctx context.Context, s *settings) error {
 		if err := s.savePorts(); err != nil {
 			return err
 		}
-		if err := formCluster(ctx, s); err != nil {
+		// A later up could not finish this step, nor tell that replicas are missing.
+		err := uninterrupted(func() error { return formCluster(ctx, s) })
+		if errors.Is(err, errInterrupted) {
+			return fmt.Errorf("the cluster is formed, and its nodes run: %w", err)
+		}
+		if err != nil {
 			return fmt.Errorf("forming the cluster: %w", err)
 		}
 	}
