@@ -36,7 +36,7 @@ func TestWithACluster(t *testing.T) {
 	defer do("down")
 	do("up", "-masters", "2", "-replicas", "0")
 
-	t.Run("the node to be removed does not run", func(t *testing.T) {
+	t.Run("the node to be removed, or another one, does not run", func(t *testing.T) {
 		s, err := parse("remove", append(flags, strconv.Itoa(ports.Port(1))))
 		if err != nil {
 			t.Fatal(err)
@@ -45,8 +45,12 @@ func TestWithACluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer do("up", "-masters", "2", "-replicas", "0")
-		if err := remove(t.Context(), s); err == nil || !strings.Contains(err.Error(), "with up") {
-			t.Errorf("got %v", err)
+		for _, port := range s.ports {
+			s.node = strconv.Itoa(port)
+			err := remove(t.Context(), s)
+			if err == nil || !strings.Contains(err.Error(), "with up") {
+				t.Errorf("port %d: got %v", port, err)
+			}
 		}
 	})
 	t.Run("a node runs, and its port is still closed", func(t *testing.T) {

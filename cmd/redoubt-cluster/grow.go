@@ -157,12 +157,13 @@ func remove(ctx context.Context, s *settings) error {
 	out := slices.DeleteFunc(all, func(m member) bool { return m.master != victim.id })
 	out = append(out, victim) // a master leaves after its replicas
 	for _, m := range out {
-		i := slices.Index(s.ports, m.port)
-		if i < 0 {
+		if !slices.Contains(s.ports, m.port) {
 			return fmt.Errorf("the node on port %d is not one of %s", m.port, s.dir)
 		}
+	}
+	for i, port := range s.ports { // leave waits for all of them
 		if _, err := s.call(i, "PING"); errors.Is(err, syscall.ECONNREFUSED) {
-			return fmt.Errorf("the node on port %d does not run: start it with up first", m.port)
+			return fmt.Errorf("the node on port %d does not run: start it with up first", port)
 		}
 	}
 	if victim.master == "" {
