@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -22,7 +24,7 @@ func TestWithACluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ports, err := proc.New(server, t.TempDir(), 2)
+	ports, err := proc.New(server, t.TempDir(), 3)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,6 +36,12 @@ func TestWithACluster(t *testing.T) {
 		}
 	}
 	defer do("down")
+	err = underInterrupts(func() error {
+		return run(slices.Concat([]string{"up", "-masters", "2", "-replicas", "0"}, flags))
+	})
+	if !errors.Is(err, errInterrupted) {
+		t.Fatalf("Ctrl-C did not wait until the cluster was formed: %v", err)
+	}
 	do("up", "-masters", "2", "-replicas", "0")
 
 	t.Run("the node to be removed, or another one, does not run", func(t *testing.T) {
@@ -71,6 +79,25 @@ func TestWithACluster(t *testing.T) {
 		writePid(t, s, 1, slow.Process.Pid)
 		if started, err := start(s, 1); started || err != nil {
 			t.Errorf("a second process was started: %v, %v", started, err)
+		}
+	})
+	t.Run("a node has its pid file while it reads its data", func(t *testing.T) {
+		s, err := parse("down", append(slices.Clone(flags), "-dir", t.TempDir()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := syscall.Mkfifo(s.file(0, ".conf"), 0o600); err != nil { // reading it never ends
+			t.Fatal(err)
+		}
+		slow := exec.CommandContext(t.Context(), server, "--bind", "127.0.0.1",
+			"--port", strconv.Itoa(ports.Port(2)), "--dir", s.dir, "--pidfile", s.file(0, ".pid"),
+			"--cluster-config-file", s.file(0, ".conf"))
+		if err := slow.Start(); err != nil {
+			t.Fatal(err)
+		}
+		go func() { _ = slow.Wait() }()
+		if !proc.Until(startLimit, func() bool { _, err = pidOf(s, 0); return err == nil }) {
+			t.Fatalf("down would not find the process: %v", err)
 		}
 	})
 	t.Run("an old pid file names another node", func(t *testing.T) {
@@ -125,6 +152,24 @@ func TestWithACluster(t *testing.T) {
 	t.Run("a large hash whose fields expire", func(t *testing.T) {
 		importTimedHash(t, ports.Addr(0))
 	})
+}
+
+// underInterrupts presses Ctrl-C again and again while f runs.
+func underInterrupts(f func() error) error {
+	received := make(chan os.Signal, 1)
+	signal.Notify(received, os.Interrupt) // or it would end the test
+	defer signal.Stop(received)
+	result := make(chan error, 1)
+	go func() { result <- f() }()
+	for {
+		select {
+		case err := <-result:
+			return err
+		case <-time.After(time.Millisecond):
+			_ = syscall.Kill(os.Getpid(), syscall.SIGINT)
+			<-received
+		}
+	}
 }
 
 func writePid(t *testing.T, s *settings, i, pid int) {
