@@ -24,7 +24,7 @@ func TestWithACluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ports, err := proc.New(server, t.TempDir(), 3)
+	ports, err := proc.New(server, t.TempDir(), 2)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func TestWithACluster(t *testing.T) {
 			}
 		}
 	})
-	t.Run("a node runs, and its port is still closed", func(t *testing.T) {
+	t.Run("a node runs, and still reads its files", func(t *testing.T) {
 		s, err := parse("up", flags)
 		if err != nil {
 			t.Fatal(err)
@@ -69,35 +69,15 @@ func TestWithACluster(t *testing.T) {
 		if err := stop(t.Context(), s, 1); err != nil {
 			t.Fatal(err)
 		}
-		slow := exec.Command("sh", "-c", `sleep 1; exec "$@"`, "sh", server, "--bind", "127.0.0.1",
-			"--port", strconv.Itoa(s.port(1)), "--dir", s.dir, "--pidfile", s.file(1, ".pid"),
-			"--cluster-config-file", s.file(1, ".conf"))
-		if err := slow.Start(); err != nil {
-			t.Fatal(err)
+		goOn := startHeldUp(t, s, 1)
+		if !proc.Until(startLimit, func() bool { _, err = pidOf(s, 1); return err == nil }) {
+			t.Errorf("down would not find the process: %v", err)
 		}
-		go func() { _ = slow.Wait() }()
-		writePid(t, s, 1, slow.Process.Pid)
-		if started, err := start(s, 1); started || err != nil {
-			t.Errorf("a second process was started: %v, %v", started, err)
-		}
-	})
-	t.Run("a node has its pid file while it reads its data", func(t *testing.T) {
-		s, err := parse("down", append(slices.Clone(flags), "-dir", t.TempDir()))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := syscall.Mkfifo(s.file(0, ".conf"), 0o600); err != nil { // reading it never ends
-			t.Fatal(err)
-		}
-		slow := exec.CommandContext(t.Context(), server, "--bind", "127.0.0.1",
-			"--port", strconv.Itoa(ports.Port(2)), "--dir", s.dir, "--pidfile", s.file(0, ".pid"),
-			"--cluster-config-file", s.file(0, ".conf"))
-		if err := slow.Start(); err != nil {
-			t.Fatal(err)
-		}
-		go func() { _ = slow.Wait() }()
-		if !proc.Until(startLimit, func() bool { _, err = pidOf(s, 0); return err == nil }) {
-			t.Fatalf("down would not find the process: %v", err)
+		time.AfterFunc(2*time.Second, goOn) // long enough for the node to be marked as failed
+		do("up")
+		all, err := members(s)
+		if err != nil || slices.ContainsFunc(all, func(m member) bool { return m.failed }) {
+			t.Errorf("after up: %+v, %v", all, err)
 		}
 	})
 	t.Run("an old pid file names another node", func(t *testing.T) {
@@ -109,7 +89,9 @@ func TestWithACluster(t *testing.T) {
 		if err := errors.Join(err, stop(t.Context(), s, 1)); err != nil {
 			t.Fatal(err)
 		}
-		writePid(t, s, 1, other)
+		if err := os.WriteFile(s.file(1, ".pid"), fmt.Append(nil, other), 0o644); err != nil {
+			t.Fatal(err)
+		}
 		do("up")
 	})
 	t.Run("slots are on their way to an empty master", func(t *testing.T) {
@@ -172,9 +154,25 @@ func underInterrupts(f func() error) error {
 	}
 }
 
-func writePid(t *testing.T, s *settings, i, pid int) {
-	if err := os.WriteFile(s.file(i, ".pid"), fmt.Append(nil, pid), 0o644); err != nil {
+// startHeldUp starts node i with a named pipe in place of its config file, so that it waits there
+// as if it loaded many keys. goOn puts the file back, and sends its content through the pipe.
+func startHeldUp(t *testing.T, s *settings, i int) (goOn func()) {
+	path, aside := s.file(i, ".conf"), s.file(i, ".aside")
+	content, err := os.ReadFile(path)
+	if err := errors.Join(err, os.Rename(path, aside), syscall.Mkfifo(path, 0o600)); err != nil {
 		t.Fatal(err)
+	}
+	node := exec.Command(s.server, "--bind", "127.0.0.1", "--port", strconv.Itoa(s.port(i)),
+		"--dir", s.dir, "--pidfile", s.file(i, ".pid"), "--cluster-config-file", path)
+	if err := node.Start(); err != nil {
+		t.Fatal(err)
+	}
+	go func() { _ = node.Wait() }()
+	return func() { // after an error here the node does not come up, which the test notices
+		pipe, _ := os.OpenFile(path, os.O_WRONLY, 0)
+		_ = os.Rename(aside, path)
+		_, _ = pipe.Write(content)
+		_ = pipe.Close()
 	}
 }
 

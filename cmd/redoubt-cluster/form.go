@@ -150,8 +150,8 @@ func allKnow(s *settings) error {
 	return nil
 }
 
-// waitOK waits until every node sees the cluster ok, every replica has its master, and every
-// group has the votes it needs to lose a node.
+// waitOK waits until every node sees the cluster ok, every replica has its master, every group has
+// the votes it needs to lose a node, and no node that has come back is still marked as failed.
 func waitOK(ctx context.Context, s *settings) error {
 	return poll(ctx, func() error {
 		for i := range s.count() {
@@ -181,8 +181,19 @@ func waitOK(ctx context.Context, s *settings) error {
 				return fmt.Errorf("the replica on port %d has no link to its master", s.port(i))
 			}
 		}
-		return nil
+		return noneFailed(s)
 	})
+}
+
+// noneFailed returns an error if one of the nodes is marked as failed.
+func noneFailed(s *settings) error {
+	all, err := members(s)
+	for _, m := range all {
+		if m.failed && slices.Contains(s.ports, m.port) {
+			return fmt.Errorf("the node on port %d is marked as failed", m.port)
+		}
+	}
+	return err
 }
 
 // poll repeats f until it succeeds or ctx ends, and then returns its last error. It gives up at
