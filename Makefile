@@ -38,7 +38,7 @@ soak-steps: build deps
 	REDOUBT_MIGRATIONS=full $(long) -run 'TestKillsDuringMigrations|TestRedisCLI/slots_on_the_move' ./jepsen/proc
 	$(simulate) -run DuringMigrations ./jepsen/sim
 	SIM_LASTING=all $(long) -run 'TestDeathBesideALastingFault|TestChangeBesideASlowHost' ./jepsen/sim
-	SIM_RUNS=200 $(long) -run 'ThatARebuildMisses|WithSlowCopies' ./jepsen/sim
+	SIM_RUNS=200 $(long) -run 'ThatARebuildMisses|WithSlowCopies|BesideADeposedLeader' ./jepsen/sim
 	$(raced)
 soak-sim: ; $(simulate) -run TestRandomSchedules ./jepsen/sim
 soak-stalls: build ; ./bin/redoubt-jepsen stalls -hours $(or $(HOURS),1)

@@ -150,10 +150,11 @@ func (d *deposedLeader) play(t *testing.T, seed uint64) (unaware bool) {
 		d.c.leadsGroup(deposedHost, d.data.id) && d.data.leader != deposedHost
 	d.killAfterCheck(deposedHost)
 	d.c.hosts[deposedHost].args = nil
+	d.watch(d.upTo(2 * serviceLimit))
+	<-d.dying[deposedHost] // a later term must not reach it as it ends: docs/testing.md, "What is open"
 	for _, g := range d.groups() {
 		g.cut.Store(false)
 	}
-	d.watch(d.upTo(2 * serviceLimit))
 	for _, h := range d.hosts() {
 		d.restart(h)
 	}
