@@ -23,6 +23,8 @@ import (
 //   - One that has left its group, or whose disk is full, looks again at a later round of its
 //     duties if none is ready (transferIfReady). See also moved_leader.go.
 //   - A witness serves nobody either. It tries all in turn (leadAsWitness).
+//
+// A successor that cannot be reached, or cannot reach the voters, is passed over for the next one.
 
 const (
 	// successorInterval is how often a witness that leads looks for a data member to take over: no
@@ -75,6 +77,11 @@ func (g *Group) Transfer(ctx context.Context, nodes ...slotmap.NodeID) error {
 			return errNoSuccessor
 		}
 		err := g.askTransfer(ctx, to)
+		if others := without(candidates, to.id); errors.Is(err, replica.ErrUnreachable) &&
+			g.bestSuccessor(others).id != "" {
+			candidates = others
+			continue
+		}
 		// Perhaps a message was lost: then try once more.
 		lost := errors.Is(err, replica.ErrUnknown) || errors.Is(err, replica.ErrUnreachable)
 		if !errors.Is(err, replica.ErrNotCaughtUp) && (!lost || failed) ||
@@ -100,8 +107,7 @@ func (g *Group) awaitSuccessor(ctx context.Context, data []string) successor {
 }
 
 // transferIfReady hands over to a readySuccessor, if there is one. It passes over members whose
-// disks stall: the leadership would come back at once, and each round would stop writes anew. It
-// also passes over those that refuse for want of connections.
+// disks stall: the leadership would come back at once, and each round would stop writes anew.
 func (g *Group) transferIfReady(ctx context.Context, data []string, announce func(to string)) {
 	data = slices.DeleteFunc(g.successors(data), func(id string) bool { return g.askStalls(ctx, id) })
 	for {
@@ -120,8 +126,13 @@ func (g *Group) transferIfReady(ctx context.Context, data []string, announce fun
 		if !errors.Is(err, replica.ErrUnreachable) {
 			return
 		}
-		data = slices.DeleteFunc(data, func(id string) bool { return id == to.id })
+		data = without(data, to.id)
 	}
+}
+
+// without returns a copy of servers that lacks one of them.
+func without(servers []string, id string) []string {
+	return slices.DeleteFunc(slices.Clone(servers), func(other string) bool { return other == id })
 }
 
 // readySuccessor returns the first ready data member to apply what this one has applied now: even
@@ -223,9 +234,7 @@ func (g *Group) askCatchesUp(ctx context.Context, id string) bool {
 // successors returns data without this member, the most advanced first.
 func (g *Group) successors(data []string) []string {
 	states := g.peersNow()
-	others := slices.DeleteFunc(slices.Clone(data), func(id string) bool {
-		return id == g.opt.ServerID
-	})
+	others := without(data, g.opt.ServerID)
 	slices.SortStableFunc(others, func(a, b string) int {
 		return cmp.Compare(states[a].lag, states[b].lag)
 	})

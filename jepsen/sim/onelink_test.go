@@ -453,6 +453,15 @@ func blockCallsTo(c *Cluster, host int, more ...int) {
 	time.Sleep(2 * time.Second) // it has connected again
 }
 
+// blockCallsFrom ends a host's connections, and lets it make no new ones. Others can still call it.
+func blockCallsFrom(c *Cluster, host int) {
+	for _, h := range c.allBut(host) {
+		c.Net.DropDials(c.Name(host), c.Name(h), busPort)
+		c.Net.Reset(c.Name(host), c.Name(h))
+	}
+	time.Sleep(2 * time.Second) // the others have connected again
+}
+
 // cutFromMetaLeader cuts the link between a host and the metadata leader, and waits until the
 // host's changes are relayed.
 func cutFromMetaLeader(c *Cluster, host int) {

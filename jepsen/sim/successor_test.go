@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 	"time"
@@ -27,7 +28,56 @@ func TestLeavingMasterServesBesideAReplicaThatCannotCall(t *testing.T) {
 	})
 }
 
-// The same for the metadata leader, which has left the last other vote to such a node.
+// A voter that has refused is passed over by a master that is being forgotten, and by one that
+// stops. So no election has to wait for a time-out. That holds with Redis' node time-out too.
+func TestMasterPassesOverAReplicaThatCannotCall(t *testing.T) {
+	for _, timeout := range []string{"1000", "15000"} {
+		for _, how := range []string{"forgotten", "stopped"} {
+			t.Run(how+"/"+timeout, func(t *testing.T) {
+				bare(t, 5, func(t *testing.T, c *Cluster) {
+					masterAndSpares(t, c)
+					master, next := masterBesideARefusingReplica(t, c)
+					if how == "stopped" {
+						c.Stop(master)
+					} else { // the answer may also wait for a hand-over of the metadata group
+						c.Call(4, "CLUSTER", "FORGET", string(c.Node(master).Self()))
+					}
+					if !Until(100*time.Millisecond, func() bool { return c.Master(0) == next }) {
+						t.Errorf("host %d serves, and not host %d", c.Master(0), next)
+					}
+				}, "--cluster-node-timeout", timeout)
+			})
+		}
+	}
+}
+
+// masterBesideARefusingReplica makes a group of the first three hosts, with all slots. The replica
+// that the master asks first cannot call, and has found that out. next is the other one.
+func masterBesideARefusingReplica(t *testing.T, c *Cluster) (master, next int) {
+	t.Helper()
+	replicateSoon(t, c, 1, 0)
+	replicateSoon(t, c, 2, 0)
+	settled(t, c)
+	hosts := []int{0, 1, 2} // of equal successors the lowest id is asked first
+	slices.SortFunc(hosts, func(a, b int) int {
+		return cmp.Compare(c.Node(a).Self(), c.Node(b).Self())
+	})
+	blocked, first, second := hosts[0], hosts[1], hosts[2]
+	if c.Master(0) != first {
+		failOverTo(t, c, first)
+	}
+	blockCallsFrom(c, blocked)
+	c.Stop(first) // it hands over to the blocked one, in vain
+	back(t, c, first)
+	await(t, "a master", func() bool { return c.Master(0) >= 0 })
+	time.Sleep(30 * time.Second) // its dials have failed, and all three have the whole log
+	if c.Master(0) == first {
+		return first, second
+	}
+	return second, first
+}
+
+// The metadata leader is being forgotten, and has left the last other vote to such a node.
 func TestLeavingMetadataLeaderServesBesideAVoterThatCannotCall(t *testing.T) {
 	bare(t, 3, func(t *testing.T, c *Cluster) {
 		const leader, other, voter = 0, 1, 2 // of two equal voters the older one loses its vote
@@ -64,15 +114,6 @@ func TestLeavingMetadataLeaderPassesOverAVoterThatCannotCall(t *testing.T) {
 			do(t, c, stays[len(stays)-1], "CLUSTER", "FORGET", string(id))
 		}
 	})
-}
-
-// blockCallsFrom ends a host's connections, and lets it make no new ones. Others can still call it.
-func blockCallsFrom(c *Cluster, host int) {
-	for _, h := range c.allBut(host) {
-		c.Net.DropDials(c.Name(host), c.Name(h), busPort)
-		c.Net.Reset(c.Name(host), c.Name(h))
-	}
-	time.Sleep(2 * time.Second) // the others have connected again
 }
 
 // wantSteadyService repeats a command for half a minute. Each has to succeed within a moment.

@@ -40,7 +40,7 @@ func (o Options) transferLimit() time.Duration {
 	return max(o.election(), min(4*o.election(), 5*time.Second))
 }
 
-// transferState is what a member keeps of transfers, most of it of those that it has begun.
+// transferState is a member's state of transfers, as leader and as successor.
 type transferState struct {
 	refusing atomic.Bool               // proposals are refused
 	count    atomic.Uint64             // how many transfers the library was asked for
@@ -272,7 +272,9 @@ func (t *transport) sendTimeoutNow(peer string, term uint64) error {
 // and not show that term yet.
 func (f *filter) timeoutNow(rpc raft.RPC, req *raft.TimeoutNowRequest) (answered bool) {
 	answer := func(err error) { rpc.Respond(&raft.TimeoutNowResponse{RPCHeader: header()}, err) }
-	if f.member.isCandidate() { // errStaleTransfer would pass for the answer of an older build
+	// The leader ignores errStaleTransfer at an announcement, since older builds send it. So a
+	// candidate needs an error of its own.
+	if f.member.isCandidate() {
 		answer(errCandidate)
 		return true
 	}
@@ -307,29 +309,28 @@ func (f *filter) tooFarBehind(term uint64) bool {
 var errUnconnected = errors.New("this member cannot connect to a majority of the voters")
 
 // connectToVoters opens, in the background, the connections for an election and for the term after
-// it. It calls done when they reach a majority, or after an election time. Distant voters may take
-// longer, so done gets an error only if the latest attempt that has ended was a failure.
+// it. It calls done when that attempt has ended, or after an election time, and well before the
+// leader gives up. Distant voters may take longer, so done gets an error only if the latest attempt
+// that has ended was a failure.
 func (r *Replica) connectToVoters(done func(error)) {
-	ctx, cancel := context.WithTimeout(r.ctx, r.options.election())
-	r.spawn(func() {
-		connected := r.reachesMajority()
-		if r.transfer.unconnected.Store(!connected); connected {
-			cancel()
-		}
-	})
+	ctx, cancel := context.WithTimeout(r.ctx, min(r.options.election(), r.options.transferLimit()/2))
 	r.spawn(func() {
 		defer cancel()
-		if <-ctx.Done(); r.transfer.unconnected.Load() {
+		r.transfer.unconnected.Store(!r.connectToMajority())
+	})
+	r.spawn(func() {
+		<-ctx.Done()
+		if r.transfer.unconnected.Load() {
 			done(errUnconnected)
-		} else {
-			done(nil)
+			return
 		}
+		done(nil)
 	})
 }
 
-// reachesMajority connects to all other voters. It returns as soon as they are a majority together
-// with this member, or all attempts have ended.
-func (r *Replica) reachesMajority() bool {
+// connectToMajority dials all other voters. It returns true as soon as it has reached a majority,
+// counting this member, and false when all dials have ended without that.
+func (r *Replica) connectToMajority() bool {
 	voters := r.Configuration().VoterIDs()
 	missing := len(voters) / 2
 	others := slices.DeleteFunc(voters, func(id string) bool { return id == r.options.ID })
