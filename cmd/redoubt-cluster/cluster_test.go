@@ -30,19 +30,20 @@ func TestWithACluster(t *testing.T) {
 	}
 	defer ports.Close()
 	flags := []string{"-server", server, "-dir", t.TempDir(), "-port", strconv.Itoa(ports.Port(0))}
-	do := func(words ...string) {
+	do := func(t *testing.T, words ...string) {
+		t.Helper()
 		if err := run(slices.Concat(words, flags)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	defer do("down")
+	defer do(t, "down")
 	err = underInterrupts(func() error {
 		return run(slices.Concat([]string{"up", "-masters", "2", "-replicas", "0"}, flags))
 	})
 	if !errors.Is(err, errInterrupted) {
 		t.Fatalf("Ctrl-C did not wait until the cluster was formed: %v", err)
 	}
-	do("up", "-masters", "2", "-replicas", "0")
+	do(t, "up", "-masters", "2", "-replicas", "0")
 
 	t.Run("the node to be removed, or another one, does not run", func(t *testing.T) {
 		s, err := parse("remove", append(flags, strconv.Itoa(ports.Port(1))))
@@ -52,7 +53,7 @@ func TestWithACluster(t *testing.T) {
 		if err := stop(t.Context(), s, 1); err != nil {
 			t.Fatal(err)
 		}
-		defer do("up", "-masters", "2", "-replicas", "0")
+		defer do(t, "up", "-masters", "2", "-replicas", "0")
 		for _, port := range s.ports {
 			s.node = strconv.Itoa(port)
 			err := remove(t.Context(), s)
@@ -70,11 +71,11 @@ func TestWithACluster(t *testing.T) {
 			t.Fatal(err)
 		}
 		goOn := startHeldUp(t, s, 1)
-		if !proc.Until(startLimit, func() bool { _, err = pidOf(s, 1); return err == nil }) {
+		if !proc.Until(s.wait, func() bool { _, err = pidOf(s, 1); return err == nil }) {
 			t.Errorf("down would not find the process: %v", err)
 		}
 		time.AfterFunc(2*time.Second, goOn) // long enough for the node to be marked as failed
-		do("up")
+		do(t, "up")
 		all, err := members(s)
 		if err != nil || slices.ContainsFunc(all, func(m member) bool { return m.failed }) {
 			t.Errorf("after up: %+v, %v", all, err)
@@ -92,7 +93,7 @@ func TestWithACluster(t *testing.T) {
 		if err := os.WriteFile(s.file(1, ".pid"), fmt.Append(nil, other), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		do("up")
+		do(t, "up")
 	})
 	t.Run("slots are on their way to an empty master", func(t *testing.T) {
 		s, err := parse("drain", append(flags, strconv.Itoa(ports.Port(1))))
@@ -104,7 +105,7 @@ func TestWithACluster(t *testing.T) {
 				t.Fatalf("%s: %v", command, err)
 			}
 		}
-		do("drain", s.node)
+		do(t, "drain", s.node)
 		call(0, "SETRANGE b 3000000 x")
 		call(1, "CONFIG SET cluster-slot-migration-bandwidth 1kb")
 		call(1, "CLUSTER MIGRATION IMPORT 3300 3300")

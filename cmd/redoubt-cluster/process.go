@@ -22,7 +22,6 @@ import (
 const (
 	pollInterval = 50 * time.Millisecond
 	portLimit    = time.Second
-	startLimit   = 20 * time.Second
 	logTail      = 5 // lines of a log that are shown when a node does not come up
 )
 
@@ -52,7 +51,7 @@ func start(s *settings, i int) (started bool, err error) {
 	}
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
-	deadline := time.After(startLimit)
+	deadline := time.After(s.wait)
 	for {
 		c, err := s.dial(i)
 		if err == nil {
@@ -91,7 +90,7 @@ func awaitRunning(s *settings, i int) (runs bool, err error) {
 			return true, nil
 		case errors.Is(err, errPassword):
 			return true, err
-		case time.Since(began) > startLimit:
+		case time.Since(began) > s.wait:
 			return true, fmt.Errorf("the node on port %d runs as process %d, but does not answer: %w",
 				s.port(i), pid, err)
 		}
