@@ -316,9 +316,10 @@ func (m *Member) HasNoEntry(server string) bool {
 	return leads && (!listed || added == term) && m.replica.Matched(server) == 0
 }
 
-// AwaitsThirdVoter reports whether two voters are committed, and this member's log ends with
-// entries that it wrote as their leader. One that gives a third vote may have reached nobody.
+// AwaitsThirdVoter reports whether this member has given a third vote as the leader, and does not
+// know that entry to be committed. It may have reached nobody.
 func (m *Member) AwaitsThirdVoter() bool {
 	c := m.replica.CommittedConfiguration()
-	return c != nil && c.Voters() == 2 && m.replica.Last().Term == m.ledIn.Load()
+	return c != nil && c.Voters() == 2 && m.replica.Configuration().Voters() > 2 &&
+		m.replica.Last().Term == m.ledIn.Load()
 }

@@ -27,16 +27,17 @@ const deposedHost = 0
 // and their leaders die. For the group with all slots, and the metadata group, the test demands:
 //
 //  1. A server that the latest leader counts as a voter has not deleted its store.
-//  2. A server that has had an entry of some term is never in an earlier one, even with a new store.
+//  2. A server that has had an entry of a term is never in an earlier one, even with a new store.
 //  3. The group is soon served whenever a majority of its voters runs, and one of them may serve.
 //  4. Whatever was acknowledged stays.
 //
 // Demands 1 and 2 show a fault without the further failures that would make it lose writes.
 func TestAdministrationBesideADeposedLeader(t *testing.T) {
 	const usualRuns = 8
-	runs, unaware := seeds(t, usualRuns), 0
-	for _, seed := range runs {
+	played, unaware := 0, 0
+	for _, seed := range seeds(t, usualRuns) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
+			played++
 			rng := rand.New(rand.NewPCG(seed, 17))
 			bare(t, 6+rng.IntN(4), func(t *testing.T, c *Cluster) {
 				d := newDeposedLeader(c, rng)
@@ -47,8 +48,8 @@ func TestAdministrationBesideADeposedLeader(t *testing.T) {
 			})
 		})
 	}
-	if len(runs) >= usualRuns && unaware < len(runs)/2 {
-		t.Errorf("only %d of %d runs had a leader that did not know of its successor", unaware, len(runs))
+	if played >= usualRuns && unaware < played/2 {
+		t.Errorf("only %d of %d runs had a leader that did not know of its successor", unaware, played)
 	}
 }
 
@@ -151,7 +152,8 @@ func (d *deposedLeader) play(t *testing.T, seed uint64) (unaware bool) {
 	d.killAfterCheck(deposedHost)
 	d.c.hosts[deposedHost].args = nil
 	d.watch(d.upTo(2 * serviceLimit))
-	<-d.dying[deposedHost] // a later term must not reach it as it ends: docs/testing.md, "What is open"
+	// A later term must not reach that node as it ends: docs/testing.md, "What is open".
+	<-d.dying[deposedHost]
 	for _, g := range d.groups() {
 		g.cut.Store(false)
 	}

@@ -182,7 +182,7 @@ func TestEmptyOriginAsksTheMembersAfterACopy(t *testing.T) {
 
 // An empty origin may wait for hours. Each attempt opens its stores several times, and on a real
 // disk each opening syncs, and reads a whole segment of the log.
-func TestEmptyOriginRestsWhileItWaits(t *testing.T) {
+func TestEmptyOriginRetriesSeldom(t *testing.T) {
 	bare(t, 8, func(t *testing.T, c *Cluster) {
 		l := newLostOrigins(t, c, 200)
 		c.Kill(l.master, l.witness)
@@ -202,7 +202,7 @@ func TestEmptyOriginRestsWhileItWaits(t *testing.T) {
 		if Until(time.Minute, func() bool { return c.Master(0) >= 0 }) {
 			t.Fatal("the group has begun without keys")
 		}
-		if n := opened.Load(); n > 300 {
+		if n := opened.Load(); n == 0 || n > 300 {
 			t.Errorf("stores were opened %d times in a minute", n)
 		}
 		back(t, c, l.replica)

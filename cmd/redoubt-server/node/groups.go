@@ -133,7 +133,7 @@ type groups struct {
 	mayBegin      memberKey          // the generation that may begin here: no other log is longer
 	wasEmpty      memberKey          // the generation whose origin this node became with no keys
 	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a node
-	rest          originRest         // of a TAKEOVER that waits for a member with the keys
+	originRetry   originRetry        // of a TAKEOVER that waits for a member with the keys
 	closing       bool
 	lacksSpace    bool       // something could not be started or written since the disk is full
 	retryAt       retryTimes // of members that have found the disk full
@@ -496,7 +496,7 @@ func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err er
 	if began.Before(gs.retryAt[s]) {
 		return true, nil
 	}
-	if gs.rest.lasts(m, s) {
+	if gs.originRetry.tooEarly(m, s) {
 		return false, nil
 	}
 	err = gs.startGroup(m, s)
@@ -508,7 +508,7 @@ func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err er
 		}
 		return true, nil
 	case errors.Is(err, errWaitsForKeys):
-		gs.rest = originRest{s, m, time.Now().Add(originRestTime)}
+		gs.originRetry = originRetry{s, m, time.Now().Add(originRetryDelay)}
 		gs.warnOfWait(s.group, err)
 	case errors.Is(err, errWaitsForNode):
 		gs.warnOfWait(s.group, err)

@@ -25,6 +25,7 @@ import (
 //     or that node is stopped. The command is refused for such a witness, but it asks only those
 //     that run: after a lost origin they are closed. Meanwhile the origin copies nothing, since a
 //     former witness's old log would end the wait. So it probes all witnesses before it copies.
+//     It tries again after each change of the map, or originRetryDelay.
 //  2. The copy, or the wait, may take long, and a lost member may return meanwhile. So after each
 //     attempt the origin asks the members once more, and leaves the group to one that has more.
 //
@@ -38,19 +39,19 @@ var (
 	errPassesOrigin = errors.New("another member has more of the group's log")
 )
 
-// originRest is the pause after an attempt that has failed with errWaitsForKeys. An attempt opens
+// originRetry says when to repeat an attempt that failed with errWaitsForKeys. An attempt opens
 // the origin's stores several times, and the wait may last for hours. What ends it, a member that
 // is back or a witness that is stopped, as a rule changes the map too.
-type originRest struct {
+type originRetry struct {
 	member memberKey
-	m      *slotmap.Map // a newer one ends the pause
+	m      *slotmap.Map // with a newer one the attempt is due
 	until  time.Time
 }
 
-const originRestTime = 3 * time.Second
+const originRetryDelay = 3 * time.Second
 
-// lasts reports whether the next attempt to start s, by the map m, is not due yet.
-func (r originRest) lasts(m *slotmap.Map, s memberKey) bool {
+// tooEarly reports whether the next attempt to start s, by the map m, is not due yet.
+func (r originRetry) tooEarly(m *slotmap.Map, s memberKey) bool {
 	return r.member == s && r.m == m && time.Now().Before(r.until)
 }
 
