@@ -2,7 +2,10 @@ package sim
 
 import (
 	"cmp"
+	"context"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -114,6 +117,52 @@ func TestLeavingMetadataLeaderPassesOverAVoterThatCannotCall(t *testing.T) {
 			do(t, c, stays[len(stays)-1], "CLUSTER", "FORGET", string(id))
 		}
 	})
+}
+
+// The only replica of a master that is being forgotten loses the large packets that it sends. It is
+// elected, commits no long write, and resigns. From then on the master has to serve, until the
+// network is mended and an operator tells the replica to take over.
+func TestLeavingMasterServesBesideAReplicaThatHasResigned(t *testing.T) {
+	bare(t, 4, func(t *testing.T, c *Cluster) {
+		const master, replica, other = 0, 1, 2
+		masterAndSpares(t, c)
+		replicateSoon(t, c, replica, master)
+		settled(t, c)
+		id, long := c.Node(master).Self(), strings.Repeat("x", 3000)
+		loseLargeFrom(c, replica, 1400)
+		defer loseLargeFrom(c, replica, 0)
+		defer keepSending(c, replica, "SET", "long", long)() // its first entries are long ones
+		refused(t, c, other, "the work goes on", "CLUSTER", "FORGET", string(id))
+		await(t, "the master serves again", func() bool {
+			return c.Call(master, "SET", "k", "v").Err == nil
+		})
+		wantSteadyService(t, c, master, "SET", "long", long)
+		loseLargeFrom(c, replica, 0)
+		do(t, c, replica, "CLUSTER", "FAILOVER")
+		await(t, "the master is forgotten", func() bool { return c.Node(other).Map().Node(id) == nil })
+		wantServedAgain(t, c, replica, "k")
+	})
+}
+
+// loseLargeFrom has the network lose a host's packets that are longer than mtu; 0 ends that. Each
+// link takes some milliseconds, so that clients get a turn between two changes of the members.
+func loseLargeFrom(c *Cluster, host, mtu int) {
+	for _, h := range c.allBut(host) {
+		c.Net.Delay(c.Name(host), c.Name(h), 20*time.Millisecond)
+		c.Net.LoseLarge(c.Name(host), c.Name(h), mtu)
+	}
+}
+
+// keepSending sends a host a command every few milliseconds, whatever it answers.
+func keepSending(c *Cluster, host int, words ...string) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var writing sync.WaitGroup
+	writing.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+			c.Call(host, words...)
+		}
+	})
+	return func() { cancel(); writing.Wait() }
 }
 
 // wantSteadyService repeats a command for half a minute. Each has to succeed within a moment.
