@@ -106,10 +106,12 @@ func (g *Group) awaitSuccessor(ctx context.Context, data []string) successor {
 	}
 }
 
-// transferIfReady hands over to a readySuccessor, if there is one. It passes over members whose
-// disks stall: the leadership would come back at once, and each round would stop writes anew.
+// transferIfReady hands over to a readySuccessor, if there is one. It passes over members that
+// would commit nothing: the leadership would come back, and each round would stop writes anew.
 func (g *Group) transferIfReady(ctx context.Context, data []string, announce func(to string)) {
-	data = slices.DeleteFunc(g.successors(data), func(id string) bool { return g.askStalls(ctx, id) })
+	data = slices.DeleteFunc(g.successors(data), func(id string) bool {
+		return g.wouldCommitNothing(ctx, id)
+	})
 	for {
 		to, answers := g.readySuccessor(ctx, data)
 		if !answers {
@@ -290,19 +292,32 @@ func (g *Group) CouldBeElected(ctx context.Context) bool {
 	return g.dep.Bus.ConnectsToMajority(ctx, voters)
 }
 
-const stallsMethod = "stalls"
+// stallsMethod asks whether a member's disk stalls. The answer is "yes", "no" or hasResigned.
+const (
+	stallsMethod = "stalls"
+	hasResigned  = "resigned" // its disk does not, but the network has lost its entries lately
+)
 
-// askStalls reports whether a member says that its disk stalls. Older builds do not answer.
-func (g *Group) askStalls(ctx context.Context, id string) bool {
+// wouldCommitNothing reports whether a member says that its disk stalls, or that it has resigned.
+// Older builds do not answer. A leader that has moved serves nobody itself, so it ignores a
+// resignation: the network may have been mended long since.
+func (g *Group) wouldCommitNothing(ctx context.Context, id string) bool {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
 	defer cancel()
 	answer, err := g.call(ctx, id, stallsMethod, nil)
+	if err == nil && string(answer) == hasResigned {
+		w, _ := want(g.dep.Topology.Map(), g.opt.ID)
+		return !w.hasMoved(g.opt.ServerID)
+	}
 	return err == nil && string(answer) == "yes"
 }
 
 func (g *Group) serveStalls(context.Context, bus.Identity, []byte) ([]byte, error) {
-	if g.replica.RecentlyStalled() {
+	switch {
+	case g.replica.RecentlyStalled():
 		return []byte("yes"), nil
+	case g.replica.RecentlyResigned():
+		return []byte(hasResigned), nil
 	}
 	return []byte("no"), nil
 }

@@ -44,10 +44,18 @@ func (r *Replica) noteAttempt(peer string, term uint64, loss time.Duration) {
 // may have the same fault, and each election interrupts the reads.
 func (r *Replica) lossLimit(last *resignation) time.Duration {
 	election := r.options.election()
-	if last == nil || time.Since(last.at) > lossMemoryFactor*election {
+	if !r.stillCounts(last) {
 		return minLossFactor * election
 	}
 	return min(2*last.limit, maxLossFactor*election)
+}
+
+// RecentlyResigned reports whether this member has resigned within lossMemoryFactor election times.
+// As a follower it sends no entries, so it cannot tell whether they would still be lost.
+func (r *Replica) RecentlyResigned() bool { return r.stillCounts(r.resignation.Load()) }
+
+func (r *Replica) stillCounts(last *resignation) bool {
+	return last != nil && time.Since(last.at) <= lossMemoryFactor*r.options.election()
 }
 
 // blocksGroup reports whether a majority of the voters answers this leader, and has lost its
