@@ -107,14 +107,7 @@ func TestEmptyOriginWaitsBesideAWitnessThatHasCutItsLog(t *testing.T) {
 	for name, want := range map[string]string{"the replica returns": "200", "the witness stops": ""} {
 		t.Run(name, func(t *testing.T) {
 			bare(t, 8, func(t *testing.T, c *Cluster) {
-				l := newLostOrigins(t, c, 200)
-				c.Kill(l.master, l.witness)
-				l.loseWithoutRoom(l.replica)
-				back(t, c, l.witness)
-				c.rebuildMetaIfLost(t, l.witness)
-				empty := c.allBut(l.master, l.replica, l.witness)[0]
-				l.join(empty)
-				beginTakeover(t, c, empty)
+				l, empty := beginEmptyTakeover(t, c)
 				if Until(time.Minute, func() bool { return c.Master(0) >= 0 }) {
 					t.Fatal("the group has begun without keys")
 				}
@@ -184,14 +177,7 @@ func TestEmptyOriginAsksTheMembersAfterACopy(t *testing.T) {
 // disk each opening syncs, and reads a whole segment of the log.
 func TestEmptyOriginRetriesSeldom(t *testing.T) {
 	bare(t, 8, func(t *testing.T, c *Cluster) {
-		l := newLostOrigins(t, c, 200)
-		c.Kill(l.master, l.witness)
-		l.loseWithoutRoom(l.replica)
-		back(t, c, l.witness)
-		c.rebuildMetaIfLost(t, l.witness)
-		empty := c.allBut(l.master, l.replica, l.witness)[0]
-		l.join(empty)
-		beginTakeover(t, c, empty)
+		l, empty := beginEmptyTakeover(t, c)
 		var opened atomic.Int32
 		c.hosts[empty].disk.SetFault(func(what, _ string) error {
 			if what == "open" {
@@ -209,6 +195,21 @@ func TestEmptyOriginRetriesSeldom(t *testing.T) {
 		await(t, "a master", func() bool { return c.Master(0) >= 0 })
 		awaitValue(t, c, c.Master(0), "a", "200")
 	}, "--raft-snapshot-entries", "20", "--raft-trailing-entries", "5")
+}
+
+// beginEmptyTakeover loses a master, and then its replica as the origin. It returns the empty host
+// that has begun the next TAKEOVER, beside a witness that has cut its log.
+func beginEmptyTakeover(t *testing.T, c *Cluster) (*lostOrigins, int) {
+	t.Helper()
+	l := newLostOrigins(t, c, 200)
+	c.Kill(l.master, l.witness)
+	l.loseWithoutRoom(l.replica)
+	back(t, c, l.witness)
+	c.rebuildMetaIfLost(t, l.witness)
+	empty := c.allBut(l.master, l.replica, l.witness)[0]
+	l.join(empty)
+	beginTakeover(t, c, empty)
+	return l, empty
 }
 
 // lostOrigins is a group with the key a, whose members and origins are lost one by one.
