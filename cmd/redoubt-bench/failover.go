@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 const (

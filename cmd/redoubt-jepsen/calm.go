@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // While nothing is done to the nodes, commands have answers. Others may use the same machine, and

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Faults of the network between nodes. Clients go on reaching all of them.

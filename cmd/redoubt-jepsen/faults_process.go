@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Faults that kill, stop and restart the processes of nodes.

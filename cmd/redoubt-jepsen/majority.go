@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Who has to answer while a fault goes on, and who must not.

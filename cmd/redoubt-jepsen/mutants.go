@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/mutant"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // errUnnoticed is returned when a planted mistake was not found.

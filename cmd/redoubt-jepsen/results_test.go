@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // What is played by chance makes sense, and is another thing each time.

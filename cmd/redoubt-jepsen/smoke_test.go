@@ -10,11 +10,11 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	redisserver "github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // TestShortRun plays the command as users do: a run with a master that is killed, one on somebody

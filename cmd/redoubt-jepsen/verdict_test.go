@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // tenASecond returns operations with the same steps and outcome, from one second to another.

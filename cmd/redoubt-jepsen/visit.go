@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // visit has clients use a cluster that somebody else has built, with keys of their own, which it

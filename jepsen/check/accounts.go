@@ -1,6 +1,6 @@
 package check
 
-import "github.com/redoubtdb/redoubt/jepsen/client"
+import "github.com/redoubtdb/redoubt/resp/client"
 
 // Accounts judges transfers between accounts, whose balances always add up to 0. Each account
 // must in the end have what was transferred to it, give or take transfers of unknown outcome.

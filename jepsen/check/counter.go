@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Counters judges counters that are counted up by one.

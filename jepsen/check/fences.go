@@ -1,6 +1,6 @@
 package check
 
-import "github.com/redoubtdb/redoubt/jepsen/client"
+import "github.com/redoubtdb/redoubt/resp/client"
 
 // Fences judges fencing tokens. A lock may end while its holder still works, so each holder gets a
 // token, which is higher than all before. The register that the lock guards keeps the highest token

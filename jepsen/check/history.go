@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Verb is what a step does. Each kind of key has verbs of its own.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Lists judges transactions over lists that are only appended to, in the manner of Elle (Kingsbury

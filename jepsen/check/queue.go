@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // goneLimit is how long after its client has gone a command that waits may still take something.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Sets judges sets that only grow: once a value is known to be there, because its ADD was answered

@@ -3,7 +3,7 @@ package check
 import (
 	"slices"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Transactions judges transactions that write and read registers. Unlike a list, a register does

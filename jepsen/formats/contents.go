@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidwall/resp"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Contents is what clients can read from a cluster, as sorted lines of text. The .want files hold

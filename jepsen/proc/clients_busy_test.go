@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Commands that leave the event loop, as PUBLISH does, must not starve the node's other goroutines.

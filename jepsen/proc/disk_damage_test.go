@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // damagedFiles damages a file of a replica, sees it refuse to start and say what to do, does

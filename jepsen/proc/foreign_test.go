@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // exchangeKeys takes keys of every type from a real redis-server into a cluster, by import, and out

@@ -12,8 +12,8 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // noDescriptors fills the descriptor table of the leader, then of a follower, under writes: what

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // killedWhileStarting kills a node again and again in the middle of its start: a member of a group

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // importFile takes the RDB file of a real redis-server into a cluster, and out again: all types,

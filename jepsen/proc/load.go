@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Load is clients that write to a cluster of processes and remember what was

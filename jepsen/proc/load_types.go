@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // The load on all types of values. A client is the only writer of a list, a hash, a set, a sorted

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Version is the version that Redoubt follows; others answer differently.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Administrative commands by chance, many at the same time, on healthy machines of ordinary speed:

@@ -22,8 +22,8 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/form"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/slotmap"

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // DEBUG SET-ACTIVE-EXPIRE keeps keys that are past their time, hidden, until they are written, and

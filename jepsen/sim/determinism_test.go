@@ -13,9 +13,9 @@ import (
 	"github.com/tidwall/resp"
 
 	specs "github.com/redoubtdb/redoubt/fsm/command"
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/differential/gen"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Ledger is clients that create, change and delete keys all the time. Each key has one writer, who

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Load is clients that write until told to stop, and remember what was acknowledged:

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Most clients of a schedule write little, and computing takes no virtual time, so a member that

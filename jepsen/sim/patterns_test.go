@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Patterns of applications that count on Redis running one command after another, whereas many

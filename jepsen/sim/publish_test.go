@@ -12,7 +12,7 @@ import (
 
 	"github.com/tidwall/resp"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Sets is the account of sets that only grow: each element is added once.

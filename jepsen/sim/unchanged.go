@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // unchangedKey is a key that nobody changes: whatever happens to its slot, its value, the times at

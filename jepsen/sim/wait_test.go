@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // WAIT answers when the replica's acknowledgement is there, and not at the next look.

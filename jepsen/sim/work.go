@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
+	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/tidwall/resp"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // onLists is a script that appends a value to each of its keys, or reads it where the value is 0.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // A replica is stopped when it has answered a read, but not the READWRITE behind it. That answer

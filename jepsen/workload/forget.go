@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // forgetAfter is how many operations are told as they were, before one write is hidden.

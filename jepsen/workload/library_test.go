@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // go-redis takes its map from a redis-server without slots. The workload goes on soon after that

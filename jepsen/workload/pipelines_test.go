@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // tampered is a connection on which the replies to one pipeline of two INCRs are replaced.

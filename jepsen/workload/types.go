@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
-	"github.com/redoubtdb/redoubt/jepsen/client"
 	"github.com/redoubtdb/redoubt/jepsen/differential/gen"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // lucky are commands on a set whose effects are random, so the differential tests cannot compare
