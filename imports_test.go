@@ -54,7 +54,7 @@ func rules() map[string][]string {
 			"persistence/collector", "shardgroup/bus"},
 		"cmd/form": {"slotmap"},
 		"cmd/redoubt-cluster": {"cmd/form", "cmd/redoubt-cluster/datadir", "persistence",
-			"persistence/layout", "persistence/rdb", "resp/server/config", "slotmap"},
+			"persistence/layout", "persistence/rdb", "resp/client", "resp/server/config", "slotmap"},
 		"cmd/redoubt-cluster/datadir": {"fsm", "fsm/command", "fsm/keyspace", "fsm/lua", "metaraft",
 			"persistence", "shardgroup", "shardgroup/replica", "slotmap"},
 		"cmd/redoubt-bench": {"cmd/form", "resp/client", "jepsen/proc", "slotmap",

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // standIn is a server that answers every request line that begins a command, as it is told to.
@@ -185,7 +187,7 @@ func TestRequests(t *testing.T) {
 	}
 	const confirmed = "*3\r\n$3\r\nSET\r\n$20\r\n{0a}key:000000000007\r\n" + value +
 		"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n"
-	request := numbered(appendCommand(set("{0a}"), "WAIT", "1", "0"))
+	request := numbered(client.AppendCommand(set("{0a}"), "WAIT", "1", "0"))
 	if got := string(request(nil, 7)); got != confirmed {
 		t.Errorf("SET with WAIT is %q", got)
 	}

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 const (
@@ -115,7 +117,7 @@ func (c longCommand) run(ctx context.Context, addr string) (time.Duration, error
 	w, err := openWire(ctx, addr, "")
 	began := time.Now()
 	for i := 0; i < c.repeats && err == nil; i++ {
-		err = w.exchange(appendCommand(nil, c.words()...), 1)
+		err = w.exchange(client.AppendCommand(nil, c.words()...), 1)
 	}
 	return time.Since(began) / time.Duration(c.repeats), err
 }
@@ -137,7 +139,7 @@ func (v *servers) fillLong(ctx context.Context, n int) error {
 	}
 	// Ids must grow, so one connection adds them all.
 	if err := fillPart(ctx, v.Addr(0), 1, n+1, func(b []byte, i int) []byte {
-		return appendCommand(b, "XADD", "{l}stream", strconv.Itoa(i), "field", "value")
+		return client.AppendCommand(b, "XADD", "{l}stream", strconv.Itoa(i), "field", "value")
 	}); err != nil {
 		return err
 	}

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 const (
@@ -43,7 +45,7 @@ func collections() []collection {
 		}),
 		few("lists", "lists of 10", "RPUSH", members("element:%06d")),
 		{"streams", "streams of 100", streamKeys, streamEntries, func(b []byte, n int) []byte {
-			return appendCommand(b, "XADD", keyName(n/streamEntries), "*", "field",
+			return client.AppendCommand(b, "XADD", keyName(n/streamEntries), "*", "field",
 				fmt.Sprintf("value:%06d", n%1_000_000))
 		}},
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 const (
@@ -121,7 +122,7 @@ func (v *servers) fillSlots(ctx context.Context, n int) error {
 		first, end := v.slots(i)
 		return fillPart(ctx, v.Addr(i), 0, n, func(b []byte, k int) []byte {
 			if key := keyName(k); first <= slotOf(key) && slotOf(key) < end {
-				return appendCommand(b, "SET", key, value)
+				return client.AppendCommand(b, "SET", key, value)
 			}
 			return b
 		})

@@ -16,6 +16,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // workload is one column of a table.
@@ -246,7 +248,7 @@ func (b *bench) confirmed(ctx context.Context, v *servers, _ workload) (sample, 
 	var kinds []traffic
 	for i := range v.masters {
 		kinds = append(kinds, traffic{addr: v.Addr(i), keys: v.keys / v.masters, waits: true,
-			request: numbered(appendCommand(set(v.ownTag(i)), "WAIT", "1", "0"))})
+			request: numbered(client.AppendCommand(set(v.ownTag(i)), "WAIT", "1", "0"))})
 	}
 	seen, err := closedLoad(ctx, kinds, b.lasting(confirmedTime))
 	return seen.sample(), err

@@ -39,14 +39,6 @@ func (s shape) ownTag(master int) string {
 	}
 }
 
-func appendCommand(b []byte, words ...string) []byte {
-	b = fmt.Appendf(b, "*%d\r\n", len(words))
-	for _, w := range words {
-		b = fmt.Appendf(b, "$%d\r\n%s\r\n", len(w), w)
-	}
-	return b
-}
-
 // request appends request number n to a buffer.
 type request func(b []byte, n int) []byte
 
@@ -65,10 +57,10 @@ func numbered(text []byte) request {
 
 // set and get are the commands for key 0, which may have a hash tag before it.
 func set(tag string) []byte {
-	return appendCommand(nil, "SET", tag+keyName(0), strings.Repeat("x", valueBytes))
+	return client.AppendCommand(nil, "SET", tag+keyName(0), strings.Repeat("x", valueBytes))
 }
 
-func get() []byte { return appendCommand(nil, "GET", keyName(0)) }
+func get() []byte { return client.AppendCommand(nil, "GET", keyName(0)) }
 
 // dialer makes connections that are closed when ctx ends.
 func dialer(ctx context.Context) client.Dial {
@@ -208,7 +200,7 @@ func (e element) appendCommand(b []byte, command, key string, first, n int) []by
 	for i := range n {
 		words = append(words, e(first+i)...)
 	}
-	return appendCommand(b, words...)
+	return client.AppendCommand(b, words...)
 }
 
 // fillWith sends the requests 0 to n-1 to the first master.

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tidwall/resp"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // access is what it takes to talk to the nodes: a user, and TLS. The flags have redis-cli's names.
@@ -91,34 +91,39 @@ func (a *access) redisCLI() (words string) {
 const dialTimeout = time.Second
 
 // dial connects to a node and makes sure that it answers.
-func (a *access) dial(ctx context.Context, addr string) (*client, error) {
-	dialer := &net.Dialer{Timeout: dialTimeout}
-	nc, err := dialer.DialContext(ctx, "tcp", addr)
+func (a *access) dial(ctx context.Context, addr string) (*client.Conn, error) {
+	c, err := client.Open(ctx, a.connect, addr, callTimeout)
 	if err != nil {
 		return nil, err
 	}
-	if a.config != nil {
-		config := a.config.Clone()
-		config.ServerName, _, _ = net.SplitHostPort(addr)
-		nc = tls.Client(nc, config)
-	}
-	c := &client{nc: nc, rd: resp.NewReader(nc), wr: resp.NewWriter(nc)}
 	if err := a.login(c, addr); err != nil {
-		c.close()
+		c.Close()
 		return nil, err
 	}
 	return c, nil
 }
 
-func (a *access) login(c *client, addr string) error {
+// connect is the client.Dial of these flags. The TLS handshake is part of the first command.
+func (a *access) connect(ctx context.Context, addr string) (net.Conn, error) {
+	dialer := &net.Dialer{Timeout: dialTimeout}
+	nc, err := dialer.DialContext(ctx, "tcp", addr)
+	if err != nil || a.config == nil {
+		return nc, err
+	}
+	config := a.config.Clone()
+	config.ServerName, _, _ = net.SplitHostPort(addr)
+	return tls.Client(nc, config), nil
+}
+
+func (a *access) login(c *client.Conn, addr string) error {
 	var refused error
 	switch {
 	case a.user != "":
-		_, refused = c.do("AUTH", a.user, a.password)
+		_, refused = c.Text("AUTH", a.user, a.password)
 	case a.password != "":
-		_, _ = c.do("AUTH", a.password) // fails if the node has no password; PING decides
+		c.Do("AUTH", a.password) // fails if the node has no password; PING decides
 	}
-	_, err := c.do("PING")
+	_, err := c.Text("PING")
 	var name x509.HostnameError
 	switch {
 	case err == nil && refused == nil:
@@ -142,7 +147,7 @@ func (a *access) admitsWithoutPassword(ctx context.Context, addr string) bool {
 	stranger := access{tls: a.tls, config: a.config}
 	c, err := stranger.dial(ctx, addr)
 	if err == nil {
-		c.close()
+		c.Close()
 	}
 	return err == nil
 }

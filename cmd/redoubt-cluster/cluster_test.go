@@ -18,6 +18,7 @@ import (
 	"github.com/redoubtdb/redoubt/cmd/form"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // TestWithACluster has what needs real nodes and cannot be set up from the command line.
@@ -221,7 +222,7 @@ func TestMachinesWithTheSamePort(t *testing.T) {
 	port := strconv.Itoa(ports.Port(0))
 	flags := []string{"-dir", t.TempDir(), "-port", port, "-masters", "1", "-replicas", "0"}
 	hosts := []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"}
-	var nodes []*client
+	var nodes []*client.Conn
 	for _, host := range hosts {
 		if l, err := net.Listen("tcp", host+":0"); err != nil {
 			t.Skipf("this system has one loopback address: %v", err)
@@ -234,18 +235,18 @@ func TestMachinesWithTheSamePort(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = cmd.Wait() })
-		var c *client
+		var c *client.Conn
 		if !proc.Until(time.Minute, func() bool {
 			c, err = new(access).dial(t.Context(), host+":"+port)
 			return err == nil
 		}) {
 			t.Fatal(err)
 		}
-		defer c.close()
+		defer c.Close()
 		nodes = append(nodes, c)
 	}
 	plan := form.Plan{Nodes: 3, Masters: 3,
-		Call:    func(i int, words ...string) (string, error) { return nodes[i].do(words...) },
+		Call:    func(i int, words ...string) (string, error) { return nodes[i].Text(words...) },
 		Address: func(i int) []string { return []string{hosts[i], port} },
 		Await:   func(_ int, f func() error) error { return poll(t.Context(), f) },
 	}

@@ -1,7 +1,7 @@
 package main
 
 import (
-	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidwall/resp"
 
+	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -37,22 +38,9 @@ type request struct {
 // newRequest makes a request. Words are strings, bytes and integers.
 func newRequest(db int, key []byte, words ...any) *request {
 	return &request{
-		db: db, slot: slotmap.KeySlot(key), key: string(key), text: appendCommand(nil, words...),
+		db: db, slot: slotmap.KeySlot(key), key: string(key),
+		text: client.AppendCommand(nil, words...),
 	}
-}
-
-func appendCommand(b []byte, words ...any) []byte {
-	b = fmt.Appendf(b, "*%d\r\n", len(words))
-	for _, word := range words {
-		switch w := word.(type) {
-		case []byte:
-			b = append(append(fmt.Appendf(b, "$%d\r\n", len(w)), w...), "\r\n"...)
-		default:
-			text := fmt.Sprint(w)
-			b = fmt.Appendf(b, "$%d\r\n%s\r\n", len(text), text)
-		}
-	}
-	return b
 }
 
 // answered handles the final answer to a request. An error ends the import.
@@ -115,8 +103,8 @@ func (a *access) slots(ctx context.Context, addr string) (
 	if err != nil {
 		return owners, nil, err
 	}
-	defer c.close()
-	reply, err := c.ask("CLUSTER", "SLOTS")
+	defer c.Close()
+	reply, err := c.Ask("CLUSTER", "SLOTS")
 	if err != nil {
 		return owners, nil, err
 	}
@@ -163,8 +151,8 @@ func (t *target) isEmpty(ctx context.Context) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		defer c.close()
-		keyspace, err := c.do("INFO", "keyspace")
+		defer c.Close()
+		keyspace, err := c.Text("INFO", "keyspace")
 		if err != nil || strings.Contains(keyspace, "keys=") {
 			return false, err
 		}
@@ -176,12 +164,12 @@ func (t *target) isEmpty(ctx context.Context) (bool, error) {
 func (t *target) ask(ctx context.Context, words ...string) (resp.Value, error) {
 	err := errors.New("no node answers")
 	for _, addr := range t.nodes() {
-		var c *client
+		var c *client.Conn
 		if c, err = t.access.dial(ctx, addr); err != nil {
 			continue
 		}
-		defer c.close()
-		return c.ask(words...)
+		defer c.Close()
+		return c.Ask(words...)
 	}
 	return resp.Value{}, err
 }
@@ -212,8 +200,7 @@ func (s *sender) close() {
 
 // link is a connection to a node.
 type link struct {
-	*client
-	out     *bufio.Writer
+	*client.Conn
 	db      int
 	highest int // the highest database that the node is known to have
 }
@@ -225,7 +212,7 @@ func (l *link) checkDatabases(requests []*request) error {
 		if r.db <= l.highest {
 			continue
 		}
-		if _, err := l.ask("SELECT", strconv.Itoa(r.db)); err != nil {
+		if _, err := l.Ask("SELECT", strconv.Itoa(r.db)); err != nil {
 			return fmt.Errorf("database %d: %w", r.db, err)
 		}
 		l.db, l.highest = r.db, r.db
@@ -329,23 +316,23 @@ func (s *sender) write(ctx context.Context, addr string, requests []*request) er
 		if err != nil {
 			return err
 		}
-		l = &link{client: c, out: bufio.NewWriterSize(c.nc, pipelineBytes)}
+		l = &link{Conn: c}
 		s.links[addr] = l
 	}
 	if err := l.checkDatabases(requests); err != nil {
 		s.drop(addr)
 		return err
 	}
-	_ = l.nc.SetDeadline(time.Now().Add(retryTimeout))
+	texts := make([][]byte, 0, len(requests))
 	db := l.db
 	for _, r := range requests {
 		if r.db != db {
 			db = r.db
-			_, _ = l.out.Write(appendCommand(nil, "SELECT", db))
+			texts = append(texts, client.AppendCommand(nil, "SELECT", strconv.Itoa(db)))
 		}
-		_, _ = l.out.Write(r.text) // Flush returns the error
+		texts = append(texts, r.text)
 	}
-	if err := l.out.Flush(); err != nil {
+	if err := l.Send(bytes.Join(texts, nil), retryTimeout).Err; err != nil {
 		s.drop(addr)
 		for _, r := range requests {
 			r.unsure = true
@@ -360,19 +347,18 @@ func (s *sender) read(addr string, r *request) (resp.Value, error) {
 	l := s.links[addr]
 	if r.db != l.db {
 		l.db = r.db
-		v, _, err := l.rd.ReadValue()
-		if err == nil && v.Type() == resp.Error {
-			err = fmt.Errorf("SELECT %d: %s", r.db, v)
-		}
-		if err != nil {
-			return v, err
+		if err := l.Receive().Err; err != nil {
+			return resp.Value{}, fmt.Errorf("SELECT %d: %w", r.db, err)
 		}
 	}
-	v, _, err := l.rd.ReadValue()
-	return v, err
+	reply := l.Receive()
+	if client.Broken(reply) {
+		return resp.Value{}, reply.Err
+	}
+	return reply.Value, nil
 }
 
 func (s *sender) drop(addr string) {
-	s.links[addr].close()
+	s.links[addr].Close()
 	delete(s.links, addr)
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
+	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -189,19 +190,19 @@ func open(t *testing.T, file, addr string) *importer {
 	return im
 }
 
-func connect(t *testing.T, addr string) *client {
+func connect(t *testing.T, addr string) *client.Conn {
 	t.Helper()
 	c, err := new(access).dial(t.Context(), addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(c.close)
+	t.Cleanup(c.Close)
 	return c
 }
 
-func must(t *testing.T, c *client, words ...string) resp.Value {
+func must(t *testing.T, c *client.Conn, words ...string) resp.Value {
 	t.Helper()
-	v, err := c.ask(words...)
+	v, err := c.Ask(words...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -48,8 +48,8 @@ func (t *target) mayEvict(ctx context.Context) bool {
 		if err != nil {
 			return true
 		}
-		info, err := c.do("INFO", "memory")
-		c.close()
+		info, err := c.Text("INFO", "memory")
+		c.Close()
 		if err != nil ||
 			infoField(info, "maxmemory") != "0" && infoField(info, "maxmemory_policy") != "noeviction" {
 			return true

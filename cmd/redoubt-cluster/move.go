@@ -173,8 +173,8 @@ func (s *settings) migrationsAt(nodes []member) map[string]migration {
 		if err != nil {
 			continue // it may be down
 		}
-		reply, _ := c.ask("CLUSTER", "GETSLOTMIGRATIONS")
-		c.close()
+		reply, _ := c.Ask("CLUSTER", "GETSLOTMIGRATIONS")
+		c.Close()
 		for _, m := range migrations(reply) {
 			if len(m["message"]) >= len(now[m["name"]]["message"]) { // only some report progress
 				now[m["name"]] = m

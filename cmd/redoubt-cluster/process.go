@@ -56,7 +56,7 @@ func start(s *settings, i int) (started bool, err error) {
 	for {
 		c, err := s.dial(i)
 		if err == nil {
-			c.close()
+			c.Close()
 		}
 		if err == nil || errors.Is(err, errPassword) {
 			return true, err
@@ -87,7 +87,7 @@ func awaitRunning(s *settings, i int) (runs bool, err error) {
 		c, err := s.dial(i)
 		switch {
 		case err == nil:
-			c.close()
+			c.Close()
 			return true, nil
 		case errors.Is(err, errPassword):
 			return true, err

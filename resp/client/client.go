@@ -1,22 +1,16 @@
-// Package client is the suite's RESP client: it never repeats a command that may have run, and it
-// tells of each command whether it was done, certainly not done, or may have been. A Conn speaks
-// with one node; a Cluster follows redirects.
+// Package client is the RESP2 client of the tools and tests. It never repeats a command that may
+// have run, and it tells of each command whether it was done, certainly not done, or may have been.
+// A Conn speaks with one node; a Cluster follows redirects. TLS and logging in are left to the
+// caller, in its Dial and its first commands.
 package client
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
-	"syscall"
-	"time"
 
 	"github.com/tidwall/resp"
 )
-
-// Dial opens a connection to "host:port".
-type Dial func(ctx context.Context, addr string) (net.Conn, error)
 
 // Outcome says what is known of a command.
 type Outcome uint8
@@ -73,64 +67,11 @@ func Judge(text string) Outcome {
 	return Unknown
 }
 
-// Conn is a connection to one node. It is used by one goroutine.
-type Conn struct {
-	nc      net.Conn
-	rd      *resp.Reader
-	timeout time.Duration
-}
-
-// Open connects; nothing is sent.
-func Open(ctx context.Context, dial Dial, addr string, timeout time.Duration) (*Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	nc, err := dial(ctx, addr)
-	if err != nil {
-		return nil, fmt.Errorf("connecting to %s: %w", addr, err)
+func judged(v resp.Value) Reply {
+	if v.Type() == resp.Error {
+		return Reply{Value: v, Outcome: Judge(v.String()), Err: errors.New(v.String())}
 	}
-	return &Conn{nc: nc, rd: resp.NewReader(nc), timeout: timeout}, nil
-}
-
-// Close ends the connection.
-func (c *Conn) Close() { _ = c.nc.Close() }
-
-// hasEnded reports whether the other end has closed a socket, and nothing is left to read.
-func (c *Conn) hasEnded() (ended bool) {
-	socket, ok := c.nc.(syscall.Conn)
-	if !ok {
-		return false
-	}
-	raw, err := socket.SyscallConn()
-	if err == nil {
-		err = raw.Control(func(fd uintptr) { // Go's sockets do not block
-			n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK)
-			ended = err == nil && n == 0 || errors.Is(err, syscall.ECONNRESET)
-		})
-	}
-	return ended || err != nil
-}
-
-// Do sends one command and waits for its answer. If the reply is Broken the Conn must be closed.
-func (c *Conn) Do(words ...string) Reply {
-	args := make([]resp.Value, len(words))
-	for i, w := range words {
-		args[i] = resp.StringValue(w)
-	}
-	frame, err := resp.ArrayValue(args).MarshalRESP()
-	if err != nil {
-		return Reply{Outcome: Failed, Err: err}
-	}
-	if err := c.nc.SetDeadline(time.Now().Add(c.timeout)); err != nil {
-		return Reply{Outcome: Failed, Err: &brokenError{err}}
-	}
-	if _, err := c.nc.Write(frame); err != nil {
-		return Reply{Outcome: Unknown, Err: &brokenError{err}}
-	}
-	v, _, err := c.rd.ReadValue()
-	if err != nil {
-		return Reply{Outcome: Unknown, Err: &brokenError{err}}
-	}
-	return judged(v)
+	return Reply{Value: v, Outcome: Done}
 }
 
 // brokenError is a fault of the connection.

@@ -1,9 +1,6 @@
 package client
 
-import (
-	"context"
-	"time"
-)
+import "context"
 
 // Pin returns the connection on which the last command was answered, or nil. It is for commands
 // that have to share one, such as WATCH, MULTI and EXEC. If the connection breaks, or may be left
@@ -30,20 +27,4 @@ func (c *Cluster) Open(ctx context.Context, addr string) (*Conn, error) { return
 // OpenAnother opens a second connection to the node of the pinned one. The caller closes it.
 func (c *Cluster) OpenAnother(ctx context.Context) (*Conn, error) {
 	return Open(ctx, c.dial, c.at, c.timeout)
-}
-
-// SendPing sends PING and does not wait. Next returns the answer, or the error; another goroutine
-// may be waiting in it already.
-func (c *Conn) SendPing() { _, _ = c.nc.Write([]byte("*1\r\n$4\r\nPING\r\n")) }
-
-// Next waits for what the node sends without being asked.
-func (c *Conn) Next(limit time.Duration) Reply {
-	if err := c.nc.SetDeadline(time.Now().Add(limit)); err != nil {
-		return Reply{Outcome: Unknown, Err: &brokenError{err}}
-	}
-	v, _, err := c.rd.ReadValue()
-	if err != nil {
-		return Reply{Outcome: Unknown, Err: &brokenError{err}}
-	}
-	return judged(v)
 }
