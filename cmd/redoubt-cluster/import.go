@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/signal"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -230,7 +229,7 @@ type importer struct {
 	file   *os.File
 	name   string          // of the file, in messages
 	named  bool            // the report begins with the name
-	slots  []slotmap.Range // to load, in order; nil: all
+	slots  []slotmap.Range // to load; nil: all
 	size   int64
 	target *target
 	began  time.Time
@@ -260,12 +259,7 @@ func newImporter(o *importOptions, to *target, path, name string) (*importer, er
 
 // leavesOut reports whether a key is outside the slots to load.
 func (im *importer) leavesOut(v rdb.Value) bool {
-	if im.slots == nil {
-		return false
-	}
-	slot := slotmap.KeySlot(v.Name)
-	i := sort.Search(len(im.slots), func(i int) bool { return im.slots[i].End >= slot })
-	return i == len(im.slots) || im.slots[i].Start > slot
+	return im.slots != nil && !slotmap.Contains(im.slots, slotmap.KeySlot(v.Name))
 }
 
 // check is the first pass.
@@ -304,16 +298,46 @@ func (im *importer) check(ctx context.Context) error {
 	return nil
 }
 
-// checkPass is the handler of the first pass.
-type checkPass struct {
+// existsPass asks for each key that is to be loaded. It is the handler of the third pass.
+type existsPass struct {
 	*importer
 	pipelines *pipelines
-	asks      bool // send EXISTS for each key
-	lastDB    int
 }
 
-func (c *checkPass) start(p *pipelines) { c.pipelines = p }
-func (c *checkPass) end()               {}
+func (e *existsPass) start(p *pipelines)  { e.pipelines = p }
+func (*existsPass) end()                  {}
+func (*existsPass) Function([]byte) error { return nil }
+
+func (e *existsPass) Value(v rdb.Value) error {
+	if e.leavesOut(v) {
+		return e.pipelines.ctx.Err()
+	}
+	return e.pipelines.add(existsRequest(v))
+}
+
+func existsRequest(v rdb.Value) *request {
+	r := newRequest(v.DB, v.Name, "EXISTS", v.Name)
+	r.lastMs = v.LastMs
+	return r
+}
+
+// onExists returns a handler for the answers to EXISTS.
+func onExists(f func(r *request, exists bool)) answered {
+	return func(r *request, answer resp.Value) error {
+		if answer.Type() == resp.Error {
+			return fmt.Errorf("asking for key %q: %s", r.key, answer)
+		}
+		f(r, answer.Integer() != 0)
+		return nil
+	}
+}
+
+// checkPass is the handler of the first pass.
+type checkPass struct {
+	existsPass
+	asks   bool // send EXISTS for each key
+	lastDB int
+}
 
 func (c *checkPass) Function(code []byte) error {
 	c.functions = append(c.functions, string(code))
@@ -334,7 +358,7 @@ func (c *checkPass) Value(v rdb.Value) error {
 	if !c.asks {
 		return c.pipelines.ctx.Err()
 	}
-	return c.pipelines.add(newRequest(v.DB, v.Name, "EXISTS", v.Name))
+	return c.pipelines.add(existsRequest(v))
 }
 
 // isExpired reports whether a key's time has passed. Redis, too, leaves these out when it loads a

@@ -71,11 +71,8 @@ func (l *loadPass) loadLarge(ctx context.Context, s *sender, v rdb.Value) error 
 
 // isThere reports whether the cluster has a key, so that its parts need not be sent in vain.
 func isThere(ctx context.Context, s *sender, v rdb.Value) (there bool, err error) {
-	r := newRequest(v.DB, v.Name, "EXISTS", v.Name)
-	err = s.send(ctx, []*request{r}, func(r *request, answer resp.Value) error {
-		there = answer.Integer() == 1
-		return succeeded(r, answer)
-	})
+	note := func(_ *request, exists bool) { there = exists }
+	err = s.send(ctx, []*request{existsRequest(v)}, onExists(note))
 	return there, err
 }
 

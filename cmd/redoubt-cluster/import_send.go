@@ -31,7 +31,7 @@ type request struct {
 	slot   uint16
 	key    string
 	text   []byte // as it is sent
-	lastMs int64  // of the third pass: rdb.Value.LastMs
+	lastMs int64  // of EXISTS: rdb.Value.LastMs
 	unsure bool   // it was sent before, and may have run
 }
 

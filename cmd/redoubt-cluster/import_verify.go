@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidwall/resp"
-
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 )
 
@@ -29,7 +27,7 @@ func verifyAll(ctx context.Context, to *target, importers []*importer) error {
 		}
 	}
 	for _, im := range importers {
-		err := im.pass(ctx, "Verifying", &verifyPass{importer: im}, onExists(count))
+		err := im.pass(ctx, "Verifying", &existsPass{importer: im}, onExists(count))
 		if _, damaged := errors.AsType[*rdb.Error](err); err != nil && (!damaged || im.damage == nil) {
 			return fmt.Errorf("the keys were loaded, but some may have been evicted: %w", err)
 		}
@@ -58,25 +56,6 @@ func (t *target) mayEvict(ctx context.Context) bool {
 	return false
 }
 
-// verifyPass is the handler of the third pass.
-type verifyPass struct {
-	*importer
-	pipelines *pipelines
-}
-
-func (v *verifyPass) start(p *pipelines)  { v.pipelines = p }
-func (*verifyPass) end()                  {}
-func (*verifyPass) Function([]byte) error { return nil }
-
-func (v *verifyPass) Value(key rdb.Value) error {
-	if v.leavesOut(key) {
-		return v.pipelines.ctx.Err()
-	}
-	r := newRequest(key.DB, key.Name, "EXISTS", key.Name)
-	r.lastMs = key.LastMs
-	return v.pipelines.add(r)
-}
-
 // keyCount counts keys, and names the first ones.
 type keyCount struct {
 	mu    sync.Mutex // guards what is below
@@ -95,14 +74,3 @@ func (k *keyCount) add(key string) {
 }
 
 func (k *keyCount) String() string { return strings.Join(k.names, " ") }
-
-// onExists returns a handler for the answers to EXISTS.
-func onExists(f func(r *request, exists bool)) answered {
-	return func(r *request, answer resp.Value) error {
-		if answer.Type() == resp.Error {
-			return fmt.Errorf("asking for key %q: %s", r.key, answer)
-		}
-		f(r, answer.Integer() != 0)
-		return nil
-	}
-}
