@@ -18,7 +18,7 @@ import (
 // stalling are the packages whose goroutines may stall: those that act on who leads, or on the map.
 var stalling = []string{
 	"PACKAGE/github.com/hashicorp/raft", "shardgroup/replica", "shardgroup", "metaraft",
-	"cmd/redoubt-server/node",
+	"cmd/redoubt-server/node", "metaraft/identity",
 }
 
 // forStalls are the changes that the build needs besides the calls.

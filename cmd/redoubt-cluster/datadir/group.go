@@ -3,7 +3,6 @@ package datadir
 import (
 	"bufio"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/lua"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -144,18 +144,14 @@ func completeLog(base *member, peers []*member) (gap string, err error) {
 
 // serverID returns the member's name in its group; "" if its directory does not tell.
 func (s storeAt) serverID() string {
-	var own struct {
-		Node        slotmap.NodeID
-		Incarnation string
-	}
-	b, err := s.dir.ReadFile("identity.json")
+	node, incarnation, err := identity.Owner(s.dir)
 	switch {
-	case err != nil || json.Unmarshal(b, &own) != nil:
+	case err != nil || node == "":
 		return ""
 	case s.Witness:
-		return slotmap.WitnessID(own.Node, own.Incarnation)
+		return slotmap.WitnessID(node, incarnation)
 	}
-	return slotmap.ServerID(own.Node, own.Incarnation)
+	return slotmap.ServerID(node, incarnation)
 }
 
 // skipped returns the entries that must not be applied: those that the group has skipped, and one

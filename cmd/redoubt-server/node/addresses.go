@@ -14,6 +14,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -43,7 +44,7 @@ const methodAddresses = "node.addresses"
 // addresses tracks this node's address, and the addresses of peers that are newer than the map's.
 type addresses struct {
 	*process
-	identity  *identity
+	identity  *identity.Identity
 	topology  *topology
 	forgotten *forgotten
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
@@ -65,7 +66,7 @@ type addresses struct {
 }
 
 // describe is a node for the map; host is where its process is reached.
-func describe(c *config.Config, r *record, a config.Announce, host string) slotmap.Node {
+func describe(c *config.Config, r *identity.Record, a config.Announce, host string) slotmap.Node {
 	n := slotmap.Node{
 		ID: r.Node, Incarnation: r.Incarnation,
 		Host: host, Port: c.Cluster.Port, BusPort: c.Cluster.BusPort,
@@ -89,7 +90,7 @@ func (v *addresses) announced() config.Announce {
 // self describes this process for the map.
 func (v *addresses) self() slotmap.Node {
 	a := v.announced()
-	n := describe(v.config.Load(), v.identity.record(), a, v.ownHost())
+	n := describe(v.config.Load(), v.identity.Record(), a, v.ownHost())
 	n.Zone = a.Zone
 	if plain, tls := v.config.Load().ClientPorts(a); tls != 0 {
 		n.PlainPort, n.TLSPort = plain, tls
@@ -145,11 +146,11 @@ func (v *addresses) present(known *slotmap.Node) *slotmap.Node {
 	if me.Host == "" {
 		me.Host = v.keptHost(known)
 	}
-	if last := v.lastTold(known, v.identity.record()); last.SameAddress(&me) {
+	if last := v.lastTold(known, v.identity.Record()); last.SameAddress(&me) {
 		me.Moved = last.Moved
 		return &me
 	}
-	err := v.identity.amend(func(r *record) {
+	err := v.identity.Amend(func(r *identity.Record) {
 		last := v.lastTold(known, r)
 		me.Moved = last.Moved
 		if !last.SameAddress(&me) {
@@ -164,7 +165,7 @@ func (v *addresses) present(known *slotmap.Node) *slotmap.Node {
 }
 
 // lastTold returns this node with the newest address that a peer may have been told.
-func (v *addresses) lastTold(known *slotmap.Node, r *record) *slotmap.Node {
+func (v *addresses) lastTold(known *slotmap.Node, r *identity.Record) *slotmap.Node {
 	last := v.newest(known)
 	if r.Announced != nil && r.Announced.Moved > last.Moved {
 		return r.Announced
@@ -280,13 +281,13 @@ func (v *addresses) learnAddresses(told []*slotmap.Node, caller slotmap.NodeID) 
 // rejoin, or has moved, gets no newer map until the cluster knows that, and all peers in its own
 // map may be gone. A node without a metadata leader asks these contacts for their maps.
 func (v *addresses) noteContacts(told []*slotmap.Node) {
-	m, me := v.topology.Map(), v.identity.record()
+	m, me := v.topology.Map(), v.identity.Record()
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, n := range told {
 		unknown := n.ID != me.Node && m.ByServerID(n.ServerID()) == nil
 		if unknown && !n.Failed && !slices.Contains(v.contactAddrs, n.BusAddr()) {
-			v.contactAddrs = appendBounded(v.contactAddrs, n.BusAddr())
+			v.contactAddrs = identity.AppendBounded(v.contactAddrs, n.BusAddr())
 		}
 	}
 }
@@ -443,7 +444,7 @@ func (v *addresses) shown() bool {
 		}
 		me.Host = v.keptHost(known)
 	}
-	return known.SameAddress(&me) && v.lastTold(known, v.identity.record()).Moved == known.Moved
+	return known.SameAddress(&me) && v.lastTold(known, v.identity.Record()).Moved == known.Moved
 }
 
 // Announce implements server.Announcer. The peers are told first, as the address that they know may

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -28,7 +29,7 @@ const (
 
 // initialMap returns the map to use until the metadata group delivers one: the map in the config
 // file (but see orRebuiltMap), or else that of a lone node.
-func (p *process) initialMap(r *record) (*slotmap.Map, error) {
+func (p *process) initialMap(r *identity.Record) (*slotmap.Map, error) {
 	if len(r.Map) > 0 {
 		m, err := slotmap.Decode(r.Map)
 		if err != nil {
@@ -44,9 +45,9 @@ func (p *process) initialMap(r *record) (*slotmap.Map, error) {
 
 // orRebuiltMap returns the map in the store of a later metadata group than that of the saved map,
 // or else the saved one. The config file may be an old copy, and no peer may have a newer map.
-func (p *process) orRebuiltMap(saved *slotmap.Map, r *record) *slotmap.Map {
+func (p *process) orRebuiltMap(saved *slotmap.Map, r *identity.Record) *slotmap.Map {
 	newest := saved
-	names, _ := p.dep.Storage.GroupNames() // loadRecord has just listed them
+	names, _ := p.dep.Storage.GroupNames() // identity.Load has just listed them
 	for _, name := range names {
 		if !strings.HasPrefix(name, metaPrefix) || name == metaStore(saved) || isStrayMeta(name, saved) {
 			continue
@@ -54,7 +55,7 @@ func (p *process) orRebuiltMap(saved *slotmap.Map, r *record) *slotmap.Map {
 		m, err := storedMap(p.dep.Storage, name)
 		if err != nil { // an interrupted rebuild may have left it, and the node can do without
 			p.log.Warn("the log of a later metadata group cannot be read", "store", name, "error", err)
-		} else if m != nil && m.ByServerID(r.serverID()) != nil && m.Version > newest.Version {
+		} else if m != nil && m.ByServerID(r.ServerID()) != nil && m.Version > newest.Version {
 			newest = m
 		}
 	}
@@ -72,7 +73,7 @@ func storedMap(s persistence.Storage, name string) (*slotmap.Map, error) {
 }
 
 // singleNodeMap is the map of a node that is by itself a whole cluster.
-func singleNodeMap(r *record, self slotmap.Node) *slotmap.Map {
+func singleNodeMap(r *identity.Record, self slotmap.Node) *slotmap.Map {
 	return slotmap.NewMap(r.Cluster, self, slotmap.Group{ID: r.Founding})
 }
 
@@ -107,7 +108,7 @@ func (gs *groups) openMetaStore(
 	if err != nil {
 		return nil, err
 	}
-	if err := gs.identity.noteStore(name, true); err != nil {
+	if err := gs.identity.NoteStore(name, true); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
 	return store, nil
@@ -116,14 +117,14 @@ func (gs *groups) openMetaStore(
 // openMeta starts this node's member of the metadata group. m stays the current map until the
 // group's log has a newer one. The caller holds mu, except during Start.
 func (gs *groups) openMeta(m *slotmap.Map) error {
-	me := gs.identity.record()
+	me := gs.identity.Record()
 	if me.Replaces != "" {
 		return nil // first the cluster must know the new incarnation: rejoin.go
 	}
-	if gs.identity.resetting() {
+	if gs.identity.Resetting() {
 		return nil // the old incarnation may have lost its votes already
 	}
-	o := metaraft.Options{Self: me.serverID(), NodeTimeout: gs.nodeTimeout(), Known: m,
+	o := metaraft.Options{Self: me.ServerID(), NodeTimeout: gs.nodeTimeout(), Known: m,
 		Newest: gs.newest}
 	if len(m.Nodes()) == 1 && m.Node(me.Node) != nil {
 		o.Genesis = m
@@ -133,7 +134,7 @@ func (gs *groups) openMeta(m *slotmap.Map) error {
 			return gs.openMetaStore(m, o)
 		},
 		Bus: gs.bus, Logger: gs.log, OnMap: gs.topology.show, NodeMap: gs.topology.Map,
-		Check: gs.addresses.checkChange, KeepsLevel: gs.identity.isJoining,
+		Check: gs.addresses.checkChange, KeepsLevel: gs.identity.IsJoining,
 	}, o)
 	if err != nil {
 		return fmt.Errorf("starting the metadata group: %w", err)
@@ -177,7 +178,7 @@ func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 		return err
 	}
 	gs.closeMeta()
-	if err := gs.identity.move(m.ClusterID, key, raw); err != nil {
+	if err := gs.identity.Move(m.ClusterID, key, raw); err != nil {
 		gs.failUnlessFull(err)
 		return err
 	}
@@ -234,7 +235,7 @@ func (gs *groups) wipe(hard bool) error {
 	last := gs.topology.Map() // may list only this node while the others are still voters
 	ended := gs.lastVoter() || len(last.Nodes()) == 1 && last.Node(gs.topology.Self()) != nil
 	gs.closeMeta()
-	if err := gs.identity.beginAnew(hard, ended, last.Users()); err != nil {
+	if err := gs.identity.BeginAnew(hard, ended, last.Users()); err != nil {
 		return err
 	}
 	for s := range gs.older {
@@ -242,7 +243,7 @@ func (gs *groups) wipe(hard bool) error {
 	}
 	gs.absent, gs.undeleted = nil, nil
 	gs.addresses.forgetHost()
-	m := singleNodeMap(gs.identity.record(), gs.addresses.self())
+	m := singleNodeMap(gs.identity.Record(), gs.addresses.self())
 	gs.topology.replace(m)
 	gs.topology.allowChanges()
 	return gs.openMeta(m)
@@ -300,7 +301,7 @@ func samePeers(a, b *slotmap.Map) bool {
 // trySaveMap writes the config file; false means that it cannot be written now.
 func (gs *groups) trySaveMap() bool {
 	err := gs.saveMap()
-	if errors.Is(err, errOtherDirectory) {
+	if errors.Is(err, identity.ErrOtherDirectory) {
 		gs.fail(err) // its members would write their snapshots there
 	} else if err != nil {
 		gs.log.Error("the cluster config file cannot be written", "error", err)
@@ -322,25 +323,25 @@ func (gs *groups) rewriteConfig() error {
 	if err := gs.saveMapLocked(); err != nil || gs.closing {
 		return err
 	}
-	return gs.identity.rewriteConfig()
+	return gs.identity.RewriteConfig()
 }
 
 // saveMapLocked writes the config file with the present map. The caller holds mu.
 func (gs *groups) saveMapLocked() error {
 	m := gs.topology.Map()
-	if gs.closing || m.ClusterID != gs.identity.record().Cluster {
+	if gs.closing || m.ClusterID != gs.identity.Record().Cluster {
 		return nil
 	}
 	raw, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	if string(raw) == string(gs.identity.record().Map) {
+	if string(raw) == string(gs.identity.Record().Map) {
 		return nil
 	}
-	return gs.identity.amend(func(r *record) {
+	return gs.identity.Amend(func(r *identity.Record) {
 		if r.Map = raw; len(m.Users()) > 0 {
-			r.Kept = keptUsers{}
+			r.Kept = identity.KeptUsers{}
 		}
 	})
 }
@@ -353,6 +354,6 @@ func (gs *groups) lastVoter() bool {
 		return false
 	}
 	c := member.Replica().Configuration()
-	me, in := c.Find(gs.identity.record().serverID())
+	me, in := c.Find(gs.identity.Record().ServerID())
 	return in && me.Voter && c.Voters() == 1
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -242,7 +243,7 @@ func (v *addresses) findOriginal(entries []*slotmap.Node) (found string) {
 // isOriginal reports whether them is another process of this node. One whose incarnation this one
 // has replaced does not count: the cluster has shut it out.
 func (v *addresses) isOriginal(them nodeInfo) bool {
-	me := v.identity.record()
+	me := v.identity.Record()
 	replaced := me.Replaces == "" && slices.Contains(me.LostToo, them.Incarnation)
 	return them.isCopy(me.Node, v.run) && !replaced
 }
@@ -256,7 +257,7 @@ func (v *addresses) endAsCopy(original string) {
 	v.fail(fmt.Errorf("%w, %s, at %s. If this one is the copy, remove %s and all that is in %s to "+
 		"make it a new node. If the other one is, stop it, and keep these files: they may have writes "+
 		"that it lacks", errIsCopy, v.topology.Self(), original,
-		v.config.Load().Cluster.ConfigFile, dataPath(v.dep.Storage)))
+		v.config.Load().Cluster.ConfigFile, identity.DataPath(v.dep.Storage)))
 }
 
 func (v *addresses) isChecked() bool {

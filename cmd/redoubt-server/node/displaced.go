@@ -99,7 +99,7 @@ func (ms *membership) askIfDisplaced(n *slotmap.Node) bool {
 // serves no keys, and is left in sight: some clients do not start if they cannot connect to every
 // master.
 func (ms *membership) isHarmless(cluster, serverID string) bool {
-	me := ms.identity.record()
-	joining := me.serverID() == serverID && me.JoinCluster == cluster
+	me := ms.identity.Record()
+	joining := me.ServerID() == serverID && me.JoinCluster == cluster
 	return joining || ms.topology.Map().Assigned() == 0
 }

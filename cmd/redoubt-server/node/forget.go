@@ -39,7 +39,7 @@ var errForgetWaits = replyError("ERR the node is not forgotten yet, and the work
 // Forget implements CLUSTER FORGET: the node is removed from its group, then from the map, for the
 // whole cluster at once.
 func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
-	if id != "" && id == ms.identity.record().openJoin.JoinNode {
+	if id != "" && id == ms.identity.Record().OpenJoin.JoinNode {
 		// If the map has the node afterwards, the join has succeeded after all.
 		if err := ms.giveUpJoin(ctx); err != nil || ms.topology.Map().Node(id) == nil {
 			return err

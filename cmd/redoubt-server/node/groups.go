@@ -14,6 +14,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -70,11 +71,11 @@ func (s memberKey) store() string {
 
 // serverID is the name of this node in the member's group.
 func (gs *groups) serverID(s memberKey) string {
-	r := gs.identity.record()
+	r := gs.identity.Record()
 	if s.role == roleWitness {
 		return slotmap.WitnessID(r.Node, r.Incarnation)
 	}
-	return r.serverID()
+	return r.ServerID()
 }
 
 // roleOf reads this node's role in a group from the map.
@@ -94,7 +95,7 @@ func roleOf(m *slotmap.Map, self slotmap.NodeID, id slotmap.GroupID) role {
 // groups are the members of Raft groups that run here, that of the metadata group too.
 type groups struct {
 	*process
-	identity  *identity
+	identity  *identity.Identity
 	topology  *topology
 	addresses *addresses
 	shard     *shard
@@ -173,8 +174,8 @@ func (gs *groups) reconcile() (settled bool) {
 	removals := gs.checkRemovals()
 	gs.mu.lock()
 	defer gs.mu.unlock()
-	m, me := gs.topology.Map(), gs.identity.record()
-	resetting := gs.identity.resetting()
+	m, me := gs.topology.Map(), gs.identity.Record()
+	resetting := gs.identity.Resetting()
 	if gs.closing || !resetting && (m.ClusterID != me.Cluster || me.Replaces != "") {
 		return false
 	}
@@ -202,7 +203,7 @@ func (gs *groups) reconcile() (settled bool) {
 			gs.log.Error("the rebuilt metadata group cannot be followed yet", "error", err)
 		}
 	}
-	if me.isReplacedIn(m) {
+	if me.IsReplacedIn(m) {
 		return false // the map's roles, such as the origin of a TAKEOVER, are the successor's
 	}
 	gs.retryDeletions(m)
@@ -250,7 +251,7 @@ func (gs *groups) reconcile() (settled bool) {
 // holds mu.
 func (gs *groups) missing(m *slotmap.Map) []memberKey {
 	var witnesses, data []memberKey
-	self := gs.identity.record().Node
+	self := gs.identity.Record().Node
 	for _, g := range m.Groups() {
 		role := roleOf(m, self, g.ID)
 		s := memberKey{g.ID, role, gs.latestGeneration(m, g.ID)}
@@ -343,7 +344,7 @@ func (gs *groups) startFormerMembers(
 			gs.foundOlder(s)
 			continue
 		case s.generation == generationOf(m, s.group) &&
-			roleOf(m, gs.identity.record().Node, s.group) == s.role:
+			roleOf(m, gs.identity.Record().Node, s.group) == s.role:
 			continue
 		}
 		waits, err := gs.tryStart(m, s)
@@ -368,7 +369,7 @@ func (gs *groups) startFormerMembers(
 
 // isListed reports whether the map lists this node in the role that g plays.
 func (gs *groups) isListed(m *slotmap.Map, g *shardgroup.Group) bool {
-	return roleOf(m, gs.identity.record().Node, g.ID()) == memberKeyOf(g).role
+	return roleOf(m, gs.identity.Record().Node, g.ID()) == memberKeyOf(g).role
 }
 
 // removal is the result of asking whether a member's group has removed it.
@@ -467,7 +468,7 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening the log of group %s: %w", s.group, err)
 	}
-	if err := gs.identity.noteStore(s.store(), true); err != nil {
+	if err := gs.identity.NoteStore(s.store(), true); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
 	return store, nil
@@ -530,7 +531,7 @@ func (gs *groups) startGroup(m *slotmap.Map, s memberKey) error {
 		AwaitGC: gs.dep.AwaitGC, CountLong: gs.dep.CountLong, LeaseClock: gs.dep.LeaseClock,
 		Fail: func(err error) { gs.groupFailed(s, err) },
 	}, shardgroup.Options{
-		ID: s.group, Generation: s.generation, Node: gs.identity.record().Node,
+		ID: s.group, Generation: s.generation, Node: gs.identity.Record().Node,
 		ServerID: gs.serverID(s), Witness: s.role == roleWitness,
 		NodeTimeout: gs.nodeTimeout(), RequestTimeout: gs.requestTimeout(),
 		SnapshotEntries: uint64(cfg.Raft.SnapshotEntries),
@@ -553,13 +554,13 @@ func (gs *groups) startGroup(m *slotmap.Map, s memberKey) error {
 // and serve the group's slots, until the real leader reaches it. The same holds if the group was
 // taken over while this node had no space to found it. The caller holds mu.
 func (gs *groups) bootstrapOwn(s memberKey, store *persistence.GroupStore) error {
-	if r := gs.identity.record(); r.Founded || s != (memberKey{r.Founding, roleData, 0}) {
+	if r := gs.identity.Record(); r.Founded || s != (memberKey{r.Founding, roleData, 0}) {
 		return nil
 	}
 	if err := shardgroup.Bootstrap(store, gs.serverID(s)); err != nil {
 		return err
 	}
-	return gs.identity.amend(func(r *record) { r.Founded = true })
+	return gs.identity.Amend(func(r *identity.Record) { r.Founded = true })
 }
 
 // stopGroup closes a member and, with wipe, removes its data. The caller holds mu.
@@ -598,7 +599,7 @@ func (gs *groups) deleteStore(s memberKey) error {
 	if err := gs.saveMapLocked(); err != nil {
 		gs.log.Warn("the cluster config file cannot be written", "error", err)
 	}
-	if err := gs.identity.dropStore(s.store()); err != nil {
+	if err := gs.identity.DropStore(s.store()); err != nil {
 		return err
 	}
 	gs.noteDropped(s)
@@ -616,7 +617,7 @@ func (gs *groups) noteDropped(s memberKey) {
 // stores without them. A member that the map lists again keeps its store. The caller holds mu.
 func (gs *groups) retryDeletions(m *slotmap.Map) {
 	gs.undeleted = slices.DeleteFunc(gs.undeleted, func(s memberKey) bool {
-		if roleOf(m, gs.identity.record().Node, s.group) == s.role {
+		if roleOf(m, gs.identity.Record().Node, s.group) == s.role {
 			return true
 		}
 		// Unlike deleteStore alone, keep the store until the map is saved.
@@ -637,7 +638,7 @@ func (gs *groups) removeStrayStores() {
 			continue
 		}
 		gs.log.Info("removing the metadata of a former cluster", "store", name)
-		if err := gs.identity.dropStore(name); err != nil {
+		if err := gs.identity.DropStore(name); err != nil {
 			gs.log.Warn("removing a stray store", "store", name, "error", err)
 		}
 	}
@@ -645,7 +646,7 @@ func (gs *groups) removeStrayStores() {
 
 // useOwnGroup points the frontend to this node's data group. The caller holds mu.
 func (gs *groups) useOwnGroup(m *slotmap.Map) {
-	if me := m.Node(gs.identity.record().Node); me != nil {
+	if me := m.Node(gs.identity.Record().Node); me != nil {
 		gs.shard.setGroup(gs.open[memberKey{me.Group, roleData, gs.latestGeneration(m, me.Group)}])
 	}
 }

@@ -259,7 +259,7 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 	s.Offset = r.AppliedIndex()
 	// A new member gets its vote when it has the data. Operators' scripts poll these fields to wait
 	// for that.
-	own, _ := r.Configuration().Find(d.groups.identity.record().serverID())
+	own, _ := r.Configuration().Find(d.groups.identity.Record().ServerID())
 	s.Syncing = !s.Leading && (s.Offset == 0 || !own.Voter || r.Installing())
 	wasUp := g.HasCaughtUp() && !s.Syncing &&
 		(d.shard.shownUp.Load() == g.Proposer() || !awaitsWitness(m, g))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -146,7 +147,7 @@ var (
 // membership is how this node comes into a cluster and leaves it.
 type membership struct {
 	*process
-	identity  *identity
+	identity  *identity.Identity
 	topology  *topology
 	addresses *addresses
 	shard     *shard
@@ -193,7 +194,7 @@ func (ms *membership) serveNodeInfo(
 	_ context.Context, from bus.Identity, _ []byte,
 ) ([]byte, error) {
 	h, m := ms.nodeInfo(), ms.topology.Map()
-	h.Incarnation, h.Location = ms.identity.record().Incarnation, ms.addresses.ownLocation()
+	h.Incarnation, h.Location = ms.identity.Record().Incarnation, ms.addresses.ownLocation()
 	h.Unchecked = !ms.addresses.isChecked()
 	if asker := m.Node(slotmap.NodeID(from.Node)); asker != nil {
 		h.Listed, h.ListedAt, h.ListedAs = true, ms.addresses.busAddr(asker), asker.Incarnation
@@ -210,12 +211,12 @@ func (ms *membership) serveNodeInfo(
 }
 
 func (ms *membership) nodeInfo() nodeInfo {
-	m, me := ms.topology.Map(), ms.identity.record()
+	m, me := ms.topology.Map(), ms.identity.Record()
 	return nodeInfo{
 		Cluster: m.ClusterID, Node: me.Node, Known: len(m.Nodes()),
-		EndedClusters: me.EndedClusters, FormerIDs: me.FormerIDs, AbandonedJoins: me.stillAbandoned(),
+		EndedClusters: me.EndedClusters, FormerIDs: me.FormerIDs, AbandonedJoins: me.StillAbandoned(),
 		Level: m.Level, Newest: ms.newest, Open: needNoPassword(m.Users()), Run: ms.run,
-		Stake: stakeOf(m), Joining: ms.identity.isJoining(), Past: pastOf(me),
+		Stake: stakeOf(m), Joining: ms.identity.IsJoining(), Past: pastOf(me),
 		Committed: m.VersionBeforeRebuilds(), LoneVersion: ms.loneVersion(m),
 		Trusts: len(m.Users()) > 0 && ms.openness() == server.Open,
 	}
@@ -223,7 +224,7 @@ func (ms *membership) nodeInfo() nodeInfo {
 
 // pastOf returns a checksum that changes whenever a node begins anew or gives up a join. It is 0
 // for a node that has done neither.
-func pastOf(r *record) uint32 {
+func pastOf(r *identity.Record) uint32 {
 	return crc32.ChecksumIEEE([]byte(strings.Join(slices.Concat(r.FormerIDs, r.AbandonedJoins), " ")))
 }
 
@@ -385,8 +386,8 @@ func (a busAddr) String() string { return string(a) }
 func (ms *membership) meet(mt *meeting) {
 	ctx, cancel := context.WithTimeout(ms.ctx, max(minHandshake, 5*ms.nodeTimeout()))
 	defer cancel()
-	me := ms.identity.record().serverID()
-	for me == ms.identity.record().serverID() && !mt.over.Load() {
+	me := ms.identity.Record().ServerID()
+	for me == ms.identity.Record().ServerID() && !mt.over.Load() {
 		done, err := ms.meetOnce(ctx, mt, me)
 		if done {
 			return
@@ -411,7 +412,7 @@ func (ms *membership) meetOnce(
 	if err != nil {
 		return false, err
 	}
-	if ms.identity.record().serverID() != serverID || mt.over.Load() {
+	if ms.identity.Record().ServerID() != serverID || mt.over.Load() {
 		return true, nil // either node may have been reset while the other one was asked
 	}
 	me := ms.nodeInfo()
@@ -505,7 +506,7 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 		return false, errBusy
 	}
 	defer ms.groups.changing.finish()
-	pending := ms.identity.record().openJoin.JoinCluster
+	pending := ms.identity.Record().OpenJoin.JoinCluster
 	// open: an earlier attempt may have added this node to a cluster that still exists. A copy of
 	// its founder that was reset takes it for ended, and may be a member all the same.
 	ended := pending != them.Cluster && slices.Contains(them.EndedClusters, pending)
@@ -516,7 +517,7 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 		}
 	}()
 	if !open { // a note that stayed would keep the level, and block changes after the next start
-		if err := ms.identity.noteJoin(openJoin{}); err != nil {
+		if err := ms.identity.NoteJoin(identity.OpenJoin{}); err != nil {
 			return false, err
 		}
 	}
@@ -531,7 +532,7 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	if !open && them.Joining {
 		return false, errors.New("the other node is joining a cluster")
 	}
-	again := !open && slices.Contains(ms.identity.record().AbandonedJoins, them.Cluster)
+	again := !open && slices.Contains(ms.identity.Record().AbandonedJoins, them.Cluster)
 	if again && them.Listed {
 		return false, fmt.Errorf("%w: %w", errRefused, errStillListed)
 	}
@@ -550,7 +551,7 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	if err := checkJoinLevels(ms.nodeInfo(), them); err != nil {
 		if errors.Is(err, slotmap.ErrLevel) && !them.Listed { // no earlier request can add it now
 			open = false
-			return false, errors.Join(ms.identity.noteJoin(openJoin{}), err)
+			return false, errors.Join(ms.identity.NoteJoin(identity.OpenJoin{}), err)
 		}
 		return false, err
 	}
@@ -572,7 +573,8 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	}
 	change.Level, change.Again = ms.newest, again && them.Level >= slotmap.LevelThird
 	others := slices.Concat(them.Names, them.Peers)
-	if err := ms.identity.noteJoin(openJoin{addr, them.Cluster, them.Node, others}); err != nil {
+	if err := ms.identity.NoteJoin(identity.OpenJoin{Joining: addr, JoinCluster: them.Cluster,
+		JoinNode: them.Node, JoinPeers: others}); err != nil {
 		return false, err
 	}
 	m, key, err := ms.callJoin(ctx, addr,
@@ -581,10 +583,10 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	switch {
 	case err == nil && !m.Admitted(change):
 		open = false
-		return false, errors.Join(ms.identity.noteJoin(openJoin{}),
+		return false, errors.Join(ms.identity.NoteJoin(identity.OpenJoin{}),
 			fmt.Errorf("%w: %w", errRefused, errStillListed))
 	case err == nil:
-		if err = ms.groups.moveTo(m, key); !ms.identity.isJoining() { // or else the disk is full
+		if err = ms.groups.moveTo(m, key); !ms.identity.IsJoining() { // or else the disk is full
 			open = false
 			return true, err
 		}
@@ -595,10 +597,10 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 		}
 	case errors.As(err, &conflict):
 		open = false
-		return false, errors.Join(ms.identity.noteJoin(openJoin{}),
+		return false, errors.Join(ms.identity.NoteJoin(identity.OpenJoin{}),
 			ms.giveUpConflictingSlots(ctx, conflict.Slots))
 	case !open && notAdmitted(err):
-		return false, errors.Join(ms.identity.noteJoin(openJoin{}), err)
+		return false, errors.Join(ms.identity.NoteJoin(identity.OpenJoin{}), err)
 	}
 	open = true // the cluster may have added this node: it must not do anything else until it knows
 	ms.background(ms.finishJoining)
@@ -649,8 +651,8 @@ func (ms *membership) finishJoining() {
 	defer ms.joining.finish()
 	pause := joinRetry
 	for turn := 0; sleep(ms.ctx, pause); turn++ {
-		me := ms.identity.record()
-		j := me.openJoin
+		me := ms.identity.Record()
+		j := me.OpenJoin
 		if j.JoinCluster == "" {
 			return
 		}
@@ -690,7 +692,7 @@ func (ms *membership) giveUpJoin(ctx context.Context) error {
 		return errBusy
 	}
 	defer ms.groups.changing.finish()
-	j := ms.identity.record().openJoin
+	j := ms.identity.Record().OpenJoin
 	if j.JoinCluster == "" {
 		return nil
 	}
@@ -705,8 +707,9 @@ func (ms *membership) giveUpJoin(ctx context.Context) error {
 
 // abandonJoin notes in the config file that the open join has ended, and this node stays alone.
 func (ms *membership) abandonJoin() error {
-	return ms.identity.amend(func(r *record) {
-		r.AbandonedJoins, r.openJoin = appendBounded(r.AbandonedJoins, r.JoinCluster), openJoin{}
+	return ms.identity.Amend(func(r *identity.Record) {
+		r.AbandonedJoins = identity.AppendBounded(r.AbandonedJoins, r.JoinCluster)
+		r.OpenJoin = identity.OpenJoin{}
 	})
 }
 
@@ -749,7 +752,7 @@ func (ms *membership) changeForClient(ctx context.Context, c slotmap.Change) (*s
 
 // joiningError says what an operator can do about a join that does not come to an end.
 func (ms *membership) joiningError() error {
-	j := ms.identity.record().openJoin
+	j := ms.identity.Record().OpenJoin
 	if j.JoinCluster == "" {
 		return errChanging
 	}
@@ -823,7 +826,7 @@ func (ms *membership) serveJoin(ctx context.Context, _ bus.Identity, body []byte
 	if err != nil {
 		return nil, encodeError(err)
 	}
-	me := ms.identity.record()
+	me := ms.identity.Record()
 	if me.Cluster != m.ClusterID {
 		return nil, errChanging // this node has moved to another cluster meanwhile
 	}

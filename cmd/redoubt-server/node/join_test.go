@@ -51,7 +51,7 @@ func meetUntil(t *testing.T, reached func(*Node) bool) (joiner, other *Node) {
 	return joiner, other
 }
 
-func asksToJoin(n *Node) bool { return n.identity.isJoining() }
+func asksToJoin(n *Node) bool { return n.identity.IsJoining() }
 func showsBoth(n *Node) bool  { return len(n.Map().Nodes()) == 2 }
 
 // Redis takes these commands at any moment of a meeting.

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -34,15 +33,6 @@ func (t *topology) Behind() (ids []slotmap.NodeID) {
 // levelWillRise reports whether a node is alone, and its level is about to rise by itself.
 func levelWillRise(m *slotmap.Map, newest slotmap.Level) bool {
 	return len(m.Nodes()) == 1 && m.Rises(newest)
-}
-
-// level returns the level of the map in the record.
-func (r *record) level() slotmap.Level {
-	var m struct {
-		Level slotmap.Level `json:"v"`
-	}
-	_ = json.Unmarshal(r.Map, &m) // without a saved map the level is the first
-	return max(m.Level, slotmap.LevelFirst)
 }
 
 // mustJoin reports whether a node that is alone has to join the cluster of the other one.

@@ -1,46 +1,10 @@
 package node
 
 import (
-	"errors"
-	"fmt"
-	"strings"
 	"testing"
 
-	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
-
-// The config file's version follows the cluster's level, so a build that is too old refuses it.
-func TestLevelOfConfigFile(t *testing.T) {
-	s := persistence.NewMemory()
-	r := load(t, s)
-	clustered(t, s, r, false)
-	file := func() string {
-		b, err := s.LoadConfig()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(b)
-	}
-	saved := string(r.Map)
-	for level := slotmap.LevelFirst; level <= slotmap.NewestLevel; level++ {
-		r.Map = []byte(strings.Replace(saved, `"v":2`, fmt.Sprintf(`"v":%d`, level), 1))
-		if err := save(s, r); err != nil {
-			t.Fatal(err)
-		}
-		if !strings.HasPrefix(file(), fmt.Sprintf(`{"version":%d,`, level+1)) ||
-			load(t, s).level() != level {
-			t.Errorf("at level %d: %.40s", level, file())
-		}
-	}
-	if err := s.SaveConfig([]byte(`{"version":200,"new":"field"}`)); err != nil {
-		t.Fatal(err)
-	}
-	_, err := loadRecord(s, quiet)
-	if !errors.Is(err, slotmap.ErrLevel) || strings.Contains(err.Error(), "remove") {
-		t.Errorf("of a later build: %v", err)
-	}
-}
 
 // Of two lone nodes exactly one moves, and both know which.
 func TestStakesOfMeetingNodes(t *testing.T) {

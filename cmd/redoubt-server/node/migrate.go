@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -21,7 +22,7 @@ func (ad *admin) StartMigrations(
 		if len(g.Slots) == 0 {
 			return nil, replyError("ERR no slots to move")
 		}
-		g.ID, g.From, g.Began = newID(idBytes), m.Owner(g.Slots[0].Start), now
+		g.ID, g.From, g.Began = identity.NewID(), m.Owner(g.Slots[0].Start), now
 		begin[i], ids = g, append(ids, g.ID)
 	}
 	if _, err := ad.change(ctx, slotmap.BeginMigrations(begin...)); err != nil {
@@ -33,7 +34,7 @@ func (ad *admin) StartMigrations(
 // QueueSlots implements cluster.MigrationAdmin.
 func (ad *admin) QueueSlots(ctx context.Context, g slotmap.Migration, version uint64) error {
 	m := ad.topology.Map()
-	g.ID, g.From, g.Began = newID(idBytes), m.Owner(g.Slots[0].Start), time.Now().UnixMilli()
+	g.ID, g.From, g.Began = identity.NewID(), m.Owner(g.Slots[0].Start), time.Now().UnixMilli()
 	c := slotmap.QueueSlots(g)
 	c.Version = version
 	_, err := ad.change(ctx, c)

@@ -41,9 +41,9 @@ const startMapTimeout = 500 * time.Millisecond
 // send it: there would be no time to ask a second one if the first were slow. Other changes are
 // left to the log, or each start would fetch a map of megabytes from every node.
 func (ms *membership) fetchMapAtStart() {
-	record, saved := ms.identity.record(), ms.topology.Map()
+	record, saved := ms.identity.Record(), ms.topology.Map()
 	request := stateRequest{Scope: forStart, Version: saved.Version, Libraries: hashLibraries(saved)}
-	if me := saved.ByServerID(record.serverID()); me != nil {
+	if me := saved.ByServerID(record.ServerID()); me != nil {
 		request.Group, request.Generation = me.Group, generationOf(saved, me.Group)
 	}
 	var mu sync.Mutex // one map is decoded at a time, so that copies of an adopted one are skipped
@@ -67,7 +67,7 @@ func (ms *membership) fetchMapAtStart() {
 			_ = ms.adopt(m)
 		}
 	})
-	if m := ms.topology.Map(); m.ClusterID == saved.ClusterID && record.isReplacedIn(m) {
+	if m := ms.topology.Map(); m.ClusterID == saved.ClusterID && record.IsReplacedIn(m) {
 		ms.logOutdated()
 	}
 	// If adopt has asked to return, only the answer shows the new map, or ends this node.
@@ -188,14 +188,14 @@ func (ms *membership) askContactsForMap() {
 // askContactForMap asks a contact (see noteContacts) for a newer map. Nodes that joined while this
 // one was down may need its vote, need it to pass on their addresses, or have forgotten it.
 func (ms *membership) askContactForMap(addr string) {
-	me, version := ms.identity.record(), ms.topology.Map().Version
+	me, version := ms.identity.Record(), ms.topology.Map().Version
 	m, err := ms.mapAtAddress(addr, version)
 	if err != nil || m == nil {
 		return
 	}
 	// If a rebuild has missed this node's map, it may be the contact that was forgotten.
 	forgotten := m.Node(me.Node) == nil && !m.LacksVersion(version)
-	if forgotten || m.ByServerID(me.serverID()) != nil {
+	if forgotten || m.ByServerID(me.ServerID()) != nil {
 		_ = ms.adopt(m)
 	}
 }
@@ -256,7 +256,7 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 		return nil
 	}
 	if denied && !ms.topology.lacksThisNode(now, m) {
-		me := ms.identity.record()
+		me := ms.identity.Record()
 		if n := m.Node(me.Node); n != nil && n.Incarnation != me.Incarnation {
 			ms.logOutdated()
 			ms.endIfSuccessorRuns(n)

@@ -6,7 +6,7 @@
 //
 //   - process: configuration, goroutines, the end (process.go, ports.go)
 //   - identity: who this node is, in the cluster config file and in the data directory
-//     (identity.go, old_data.go)
+//     (metaraft/identity)
 //   - topology: the newest map (topology.go)
 //   - addresses: where this node and the others are found (addresses.go, own_host.go), and whether
 //     this process is a copy (copied.go)
@@ -47,6 +47,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/lua"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -88,7 +89,7 @@ type Deps struct {
 // Node is one running Redoubt process.
 type Node struct {
 	*process
-	identity   *identity
+	identity   *identity.Identity
 	topology   *topology
 	addresses  *addresses
 	shard      *shard
@@ -164,17 +165,11 @@ func scriptLog(log *slog.Logger) func(level int, text string) {
 
 // compose finds out who this node is and makes its parts. Nothing runs yet.
 func compose(p *process, table *command.Table) (*Node, error) {
-	r, err := loadRecord(p.dep.Storage, p.log)
+	id, err := identity.Load(p.dep.Storage, p.newest, p.log)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", p.config.Load().Cluster.ConfigFile, err)
 	}
-	if err := slotmap.CheckLevel(r.level(), p.newest); err != nil {
-		return nil, err
-	}
-	if err := checkDiverged(p.dep.Storage, r); err != nil {
-		return nil, err
-	}
-	n := &Node{process: p, identity: newIdentity(p.dep.Storage, r)}
+	n, r := &Node{process: p, identity: id}, id.Record()
 	m, err := p.initialMap(r)
 	if err != nil {
 		return nil, err
@@ -224,8 +219,8 @@ func compose(p *process, table *command.Table) (*Node, error) {
 func (n *Node) startCluster() error {
 	b, err := bus.Open(bus.Deps{
 		Network: sleepingNetwork{n.dep.Bus, n.admin.sleep}, Logger: n.log,
-		Self: n.identity.onBus, Resolve: n.addresses.resolve, Admit: n.topology.admit,
-		Key: n.identity.key, Password: n.password, AdmitStranger: n.admitStranger,
+		Self: n.identity.OnBus, Resolve: n.addresses.resolve, Admit: n.topology.admit,
+		Key: n.identity.Key, Password: n.password, AdmitStranger: n.admitStranger,
 		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
 		AwaitReady: n.addresses.awaitChecked, Files: n.config.Load().ReservedFiles(),
 		Harmless: n.membership.isHarmless,
@@ -276,7 +271,7 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 		Specs: specs, Scripts: engine, Log: n.log,
 		Databases: n.groups.databases, CrossSlots: n.groups.crossSlots, Dial: n.dep.Bus.Dial,
 		Time:      n.shard.trustedTime,
-		KeptUsers: func() []*slotmap.User { return n.identity.record().Kept.Users },
+		KeptUsers: func() []*slotmap.User { return n.identity.Record().Kept.Users },
 	})
 	if err != nil {
 		return fmt.Errorf("starting the frontend: %w", err)

@@ -5,7 +5,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 func TestOldDataDirectory(t *testing.T) {
@@ -34,42 +36,12 @@ func TestOldDataDirectory(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = loadRecord(mixed, quiet)
+			_, err = identity.Load(mixed, slotmap.NewestLevel, quiet)
 			if (err != nil) != tc.refused || tc.refused && !strings.Contains(err.Error(), "old copy") {
 				t.Errorf("%s: %v", tc.name, err)
 			}
 		}
 	})
-}
-
-// An older build skips the count when it reads the config file, and checks the sum of the rest.
-func TestConfigFileWithoutItsCount(t *testing.T) {
-	r := freshRecord("")
-	r.Starts = 7
-	b, err := r.encode()
-	if err != nil {
-		t.Fatal(err)
-	}
-	read, err := decodeRecord([]byte(strings.Replace(string(b), `"starts"`, `"unknown"`, 1)))
-	if err != nil || read.Starts != 0 {
-		t.Errorf("%+v, %v", read, err)
-	}
-}
-
-// The operator has removed the groups and the identity of a refused copy, but not its count.
-func TestRejoinBesideAnOldCount(t *testing.T) {
-	s := persistence.NewMemory()
-	r := load(t, s)
-	r.Starts = 7
-	clustered(t, s, r, true)
-	lost := onlyConfig(t, s)
-	if err := lost.WriteFile(startsFile, []byte("1")); err != nil {
-		t.Fatal(err)
-	}
-	if err := newIdentity(lost, load(t, lost)).makeFinal(); err != nil {
-		t.Fatal(err)
-	}
-	load(t, lost)
 }
 
 // diskWithoutRoom is a storage that reports a full disk.
@@ -83,8 +55,8 @@ func TestStartOnAFullDiskIsNotCounted(t *testing.T) {
 		c.nodes[0].Kill()
 		c.disks[0] = diskWithoutRoom{c.disks[0]}
 		c.start(0)
-		if count := storedStarts(c.disks[0]); count != 1 {
-			t.Errorf("the count is %d", count)
+		if count, _ := c.disks[0].ReadFile("starts"); string(count) != "1" {
+			t.Errorf("the count is %s", count)
 		}
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -199,7 +200,7 @@ func (v *addresses) forgetLostHost() {
 // noteLost keeps an address for recheckHost. The caller holds mu.
 func (v *addresses) noteLost(host string) {
 	if host != "" && !slices.Contains(v.lost, host) {
-		v.lost = appendBounded(v.lost, host)
+		v.lost = identity.AppendBounded(v.lost, host)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -45,7 +46,7 @@ func newProcess(d Deps, cfg *config.Live) *process {
 	}
 	p := &process{
 		dep: d, log: d.Logger, config: cfg, newest: cmp.Or(d.Newest, slotmap.NewestLevel),
-		run: newID(incarnationSize), appendFsync: cfg.Load().Storage.AppendFsync,
+		run: identity.NewID(), appendFsync: cfg.Load().Storage.AppendFsync,
 		quit: make(chan struct{}),
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())

@@ -182,7 +182,6 @@ func (t *topology) admit(from bus.Identity, ch bus.Channel) error {
 }
 
 const (
-	keyBytes   = 32 // of a cluster's key
 	keyPurpose = "redoubt cluster key 1"
 )
 

@@ -148,3 +148,12 @@ func TestLongNodeInfoIsRefused(t *testing.T) {
 		}
 	}
 }
+
+func apply(t *testing.T, m *slotmap.Map, c slotmap.Change) *slotmap.Map {
+	t.Helper()
+	next, err := m.Apply(c)
+	if err != nil {
+		t.Fatalf("%s: %v", c.Kind, err)
+	}
+	return next
+}

@@ -180,7 +180,7 @@ func (ms *membership) metaState(r stateRequest) (*metaState, error) {
 		hash = mapDigest(member.MapAt(r.Version))
 	}
 	// The position is read after the maps, so that it shows if the log has changed under them.
-	l := &metaState{Self: ms.identity.record().serverID(), Leader: ms.heardLeader(member),
+	l := &metaState{Self: ms.identity.Record().ServerID(), Leader: ms.heardLeader(member),
 		Group: member.Group(), Version: committed.Version, Hash: hash}
 	if r.Scope == positionOnly {
 		l.Version = max(l.Version, member.MaxAppliedVersion()) // what a replay would find
@@ -362,7 +362,7 @@ func (ms *membership) RebuildMetadata(ctx context.Context, force bool) error {
 	defer cancel()
 	// A change of cluster-node-timeout restarts the member, and takes seconds if others are down.
 	ms.until(ctx, func() bool {
-		return ms.topology.metaMember() != nil || ms.identity.record().Replaces != ""
+		return ms.topology.metaMember() != nil || ms.identity.Record().Replaces != ""
 	})
 	hearing, stop := context.WithTimeout(ctx, metaLeaderTime)
 	defer stop()
@@ -429,7 +429,7 @@ func (ms *membership) askSurvivors(
 	if len(answers)+emptied == 0 && len(m.Nodes()) > 2 && !force {
 		return nil, ErrCutOff
 	}
-	answers[ms.identity.record().serverID()] = own
+	answers[ms.identity.Record().ServerID()] = own
 	return answers, nil
 }
 
@@ -456,7 +456,7 @@ func (ms *membership) checkMayRebuild(m *slotmap.Map, from string) error {
 	switch now, member := ms.topology.Map(), ms.topology.metaMember(); {
 	case member != nil && member.Replica().Stalled():
 		return errMetaStalled
-	case ms.identity.record().isReplacedIn(m):
+	case ms.identity.Record().IsReplacedIn(m):
 		return errMetaIncarnation
 	case m.ByForgotten(now):
 		return fmt.Errorf("ERR node %s follows a rebuild by nodes that are unknown here: if they "+
@@ -590,12 +590,12 @@ func (gs *groups) beginMeta(m *slotmap.Map, confirm func() error) error {
 	if err != nil {
 		return err
 	}
-	err = metaraft.Found(store, gs.identity.record().serverID())
+	err = metaraft.Found(store, gs.identity.Record().ServerID())
 	if err := errors.Join(err, store.Close()); err != nil {
 		return err
 	}
 	if err := confirm(); err != nil {
-		_ = gs.identity.dropStore(metaStore(m)) // no map names it, so it does no harm if it stays
+		_ = gs.identity.DropStore(metaStore(m)) // no map names it, so it does no harm if it stays
 		return err
 	}
 	gs.topology.show(m)
@@ -729,7 +729,7 @@ func samePlace(id slotmap.NodeID, a, b *slotmap.Map) bool {
 // the node's own map is from before that rebuild, it comes from an old copy of the config file, and
 // must not undo what the node has done since.
 func (ms *membership) hasReturnedTo(m *slotmap.Map) bool {
-	if m.ByServerID(ms.identity.record().serverID()) == nil {
+	if m.ByServerID(ms.identity.Record().ServerID()) == nil {
 		return false
 	}
 	names, err := ms.dep.Storage.GroupNames()

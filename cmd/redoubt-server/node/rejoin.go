@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -42,7 +43,7 @@ type rejoinRequest struct {
 // takes it in, or RESET has made it another node.
 func (ms *membership) rejoin() {
 	var logged time.Time
-	for ms.ctx.Err() == nil && ms.identity.record().Replaces != "" {
+	for ms.ctx.Err() == nil && ms.identity.Record().Replaces != "" {
 		logDue := time.Since(logged) >= rejoinLogInterval
 		answered := ms.addresses.tellPeers() // also learns the peers' new addresses
 		others := slices.DeleteFunc(append(ms.addresses.contacts(), ms.addresses.peerAddrs()...),
@@ -64,10 +65,10 @@ func (ms *membership) rejoin() {
 // rejoinAt asks the node at addr to renew this node's incarnation. This node then moves into the
 // cluster or, if it has been forgotten, begins anew alone.
 func (ms *membership) rejoinAt(addr string) error {
-	if ms.identity.resetting() {
+	if ms.identity.Resetting() {
 		return nil // RESET has ended this incarnation, which must not take the place of another
 	}
-	me := ms.identity.record()
+	me := ms.identity.Record()
 	if err := ms.confirmIncarnation(addr, me); err != nil {
 		return err
 	}
@@ -82,7 +83,7 @@ func (ms *membership) rejoinAt(addr string) error {
 		return errBusy
 	}
 	defer ms.groups.changing.finish()
-	if ms.identity.record().serverID() != me.serverID() {
+	if ms.identity.Record().ServerID() != me.ServerID() {
 		return nil // a RESET came first: the answer is for the former identity
 	}
 	if err != nil {
@@ -95,8 +96,8 @@ func (ms *membership) rejoinAt(addr string) error {
 // confirmIncarnation makes a provisional incarnation final, if the node at addr can have the map
 // changed. The trial asks to replace the new incarnation by itself. That has no effect, and only a
 // committed entry yields the refusal.
-func (ms *membership) confirmIncarnation(addr string, me *record) error {
-	if !me.provisional {
+func (ms *membership) confirmIncarnation(addr string, me *identity.Record) error {
+	if !me.Provisional() {
 		return nil
 	}
 	trial := rejoinRequest{Node: me.Node, Old: me.Incarnation, Incarnation: me.Incarnation}
@@ -104,27 +105,21 @@ func (ms *membership) confirmIncarnation(addr string, me *record) error {
 	if err != nil && !errors.Is(err, slotmap.ErrIncarnation) && !errors.Is(err, slotmap.ErrNoNode) {
 		return err
 	}
-	if err := ms.identity.makeFinal(); err != nil {
+	if err := ms.identity.MakeFinal(); err != nil {
 		if !persistence.IsDiskFull(err) {
 			ms.fail(err)
 		}
 		return err
 	}
-	if ms.identity.record().serverID() != me.serverID() {
+	if ms.identity.Record().ServerID() != me.ServerID() {
 		return errBusy // a RESET came first
 	}
 	return nil
 }
 
-// isReplacedIn reports whether m lists this node under another incarnation, and no rejoin is due.
-func (r *record) isReplacedIn(m *slotmap.Map) bool {
-	n := m.Node(r.Node)
-	return n != nil && n.Incarnation != r.Incarnation && r.Replaces == ""
-}
-
 // logOutdated says once that the cluster has replaced all incarnations that this node knows of.
 func (ms *membership) logOutdated() {
-	me := ms.identity.record()
+	me := ms.identity.Record()
 	if ms.outdated.Swap(me.Incarnation) != me.Incarnation {
 		ms.log.Error("this node's files are out of date, and it cannot rejoin: the cluster knows it "+
 			"under a later incarnation. If that runs elsewhere, stop this process. Otherwise put back "+
@@ -149,7 +144,7 @@ func (ms *membership) endIfSuccessorRuns(n *slotmap.Node) {
 // askForAll sends a rejoinRequest for each incarnation by which the cluster may know this node,
 // until one matches. If the disk was lost again before an answer came, it is unknown which earlier
 // request took effect; and a rebuilt metadata group may have missed the latest one.
-func (ms *membership) askForAll(addr string, me *record) (m *slotmap.Map, err error) {
+func (ms *membership) askForAll(addr string, me *identity.Record) (m *slotmap.Map, err error) {
 	r := rejoinRequest{Node: me.Node, Incarnation: me.Incarnation}
 	for _, r.Old = range append([]string{me.Replaces}, me.LostToo...) {
 		m, err = ms.askRejoin(addr, r)
@@ -201,7 +196,7 @@ func (ms *membership) serveRejoin(
 // resume continues what a crash or a lost disk interrupted, and tells the cluster
 // where this process listens now.
 func (ms *membership) resume() {
-	joining := ms.identity.record().Joining != ""
+	joining := ms.identity.Record().Joining != ""
 	ms.background(func() {
 		if joining {
 			ms.finishJoining()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -126,7 +127,7 @@ func (ms *membership) Reset(ctx context.Context, hard bool) error {
 	for _, g := range ms.groups.running(nil) {
 		g.CancelGiveUp()
 	}
-	if errors.Is(err, errKeysInside) && ms.mayBeLeaving == ms.identity.record().serverID() {
+	if errors.Is(err, errKeysInside) && ms.mayBeLeaving == ms.identity.Record().ServerID() {
 		return ErrOnlyCopy // it was elected, or got keys, meanwhile, and will still leave
 	}
 	return err
@@ -156,7 +157,7 @@ func (ms *membership) checkReset(ctx context.Context) error {
 	if ms.groups.hasUnopened() {
 		return errNotOpen
 	}
-	if err := ms.identity.checkWritable(); err != nil { // the wipe would fail after leaving
+	if err := ms.identity.CheckWritable(); err != nil { // the wipe would fail after leaving
 		return fmt.Errorf("ERR %w", err)
 	}
 	if ms.hasFormerKeys(ctx) || ms.groups.hasOlderCopy("") {
@@ -370,7 +371,7 @@ func (ms *membership) removalTimeout(ctx context.Context, m *slotmap.Map) time.D
 // the map until its groups have removed it. The wait for the result is short: the metadata leader
 // may remove this node before the node has applied the change.
 func (ms *membership) sendLeave(ctx context.Context) error {
-	me := ms.identity.record()
+	me := ms.identity.Record()
 	err := ms.markLeaving(ctx, me)
 	if errors.Is(err, slotmap.ErrLastHolder) {
 		return ms.leaveAsLastMember(ctx, me)
@@ -383,7 +384,7 @@ func (ms *membership) sendLeave(ctx context.Context) error {
 
 // markLeaving sends the change, and notes for metaNeedsVote whether it may take effect. A node that
 // is cut off does not send it, and so remains free to go.
-func (ms *membership) markLeaving(ctx context.Context, me *record) error {
+func (ms *membership) markLeaving(ctx context.Context, me *identity.Record) error {
 	if ms.topology.MetaLeader() != me.Node {
 		if _, answered := ms.askRemoved(ctx, ms.topology.Map()); !answered {
 			return metaraft.ErrNoLeader
@@ -393,7 +394,7 @@ func (ms *membership) markLeaving(ctx context.Context, me *record) error {
 	switch {
 	case err == nil, errors.Is(err, metaraft.ErrUnknownOutcome),
 		errors.Is(err, metaraft.ErrNotVisible):
-		ms.mayBeLeaving = me.serverID()
+		ms.mayBeLeaving = me.ServerID()
 	case errors.Is(err, slotmap.ErrLastHolder):
 		ms.mayBeLeaving = ""
 	}
@@ -408,7 +409,7 @@ func (ms *membership) markLeaving(ctx context.Context, me *record) error {
 //
 // A node that is out of the map deletes all its data, whatever RESET answers. So the node stays in
 // the map if it has the only copy of keys, or if another group may still need its vote.
-func (ms *membership) leaveAsLastMember(ctx context.Context, me *record) error {
+func (ms *membership) leaveAsLastMember(ctx context.Context, me *identity.Record) error {
 	m := ms.topology.Map()
 	g := m.GroupOf(me.Node)
 	switch {
@@ -703,7 +704,7 @@ func (ms *membership) metaMajorityAnswers(
 	ctx context.Context, m *slotmap.Map, c replica.Configuration,
 ) bool {
 	answers, _ := ms.askMetaStates(ctx, m, lostNodeTimeout)
-	answers[ms.identity.record().serverID()] = new(metaState)
+	answers[ms.identity.Record().ServerID()] = new(metaState)
 	return majorityAnswered(c.VoterIDs(), answers)
 }
 

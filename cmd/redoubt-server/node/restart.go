@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -33,7 +34,11 @@ func (gs *groups) groupFailed(s memberKey, err error) {
 			"this member discards its copy and fetches the leader's", "error", err)
 		gs.reopenMember(s, replica.Discard)
 	case errors.Is(err, shardgroup.ErrDiverged), errors.Is(err, replica.ErrRolledBack):
-		gs.noteDiverged(s, err)
+		note := identity.Note{Cause: identity.Diverged, Group: s.group, Reason: err.Error()}
+		if err := gs.identity.WriteNote(note); err != nil {
+			gs.log.Error("it could not be noted that this node's state is wrong: "+
+				"do not start it again with its data", "error", err)
+		}
 		gs.fail(err)
 	default:
 		gs.fail(err)
@@ -160,7 +165,7 @@ func (gs *groups) restartMembers() {
 	}
 	gs.mu.lock()
 	defer gs.mu.unlock()
-	if gs.closing || gs.identity.record().Replaces != "" {
+	if gs.closing || gs.identity.Record().Replaces != "" {
 		return
 	}
 	gs.closeMeta()

@@ -173,7 +173,7 @@ func (n *Node) Awaited() (voters []string) {
 }
 
 // ServerID is the name under which this node votes. It changes when the node loses its data.
-func (n *Node) ServerID() string { return n.identity.record().serverID() }
+func (n *Node) ServerID() string { return n.identity.Record().ServerID() }
 
 // MetaVoters lists the nodes that vote in the metadata group.
 func (n *Node) MetaVoters() []slotmap.NodeID {

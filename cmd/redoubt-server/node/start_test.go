@@ -53,7 +53,7 @@ func TestPeerCallsDuringStart(t *testing.T) {
 		return n
 	}
 	n := start(func() {})
-	self := n.identity.onBus()
+	self := n.identity.OnBus()
 	n.Kill()
 	peer, err := bus.Open(bus.Deps{
 		Network: network.Host("b"), Logger: slog.New(slog.DiscardHandler),

@@ -409,7 +409,7 @@ func nodesWithLog(
 // member.
 func (gs *groups) originatesFrom(m *slotmap.Map, s memberKey) bool {
 	g := m.Group(s.group)
-	return g != nil && g.Origin == gs.identity.record().Node && s.role == roleData &&
+	return g != nil && g.Origin == gs.identity.Record().Node && s.role == roleData &&
 		s.generation < g.Generation
 }
 
@@ -492,7 +492,7 @@ func (gs *groups) whoHasMore(
 	group *slotmap.Group, older *shardgroup.Group,
 ) (slotmap.NodeID, error) {
 	switch leader := older.Leader(); {
-	case leader == gs.identity.record().Node: // nobody has more, but a member could succeed it
+	case leader == gs.identity.Record().Node: // nobody has more, but a member could succeed it
 		if n := older.NotSuperseded(gs.ctx, group); n != nil {
 			return "", fmt.Errorf("node %s lacks the new map", n.ID)
 		}
@@ -797,7 +797,7 @@ func (gs *groups) replaced(m *slotmap.Map, s memberKey) bool {
 	if s.generation >= group.Generation { // a rebuilt map has missed the TAKEOVER
 		return false
 	}
-	now := memberKey{s.group, roleOf(m, gs.identity.record().Node, s.group), group.Generation}
+	now := memberKey{s.group, roleOf(m, gs.identity.Record().Node, s.group), group.Generation}
 	if now.role == roleNone || s.role == roleWitness {
 		return group.Leader != ""
 	}

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -129,7 +130,7 @@ func TestWitnessThatWasNotRemovedStaysListed(t *testing.T) {
 	}
 	gs := &groups{
 		process:  &process{dep: Deps{Storage: disk}, log: slog.New(slog.DiscardHandler)},
-		identity: newIdentity(disk, &record{}), witnesses: newClosedWitnesses(),
+		identity: identity.New(disk, &identity.Record{}), witnesses: newClosedWitnesses(),
 		older: map[memberKey]bool{key: true}, topology: new(topology),
 	}
 	m := slotmap.NewMap("c", slotmap.Node{ID: "n", Group: "g"}, slotmap.Group{ID: "g"})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -23,7 +24,7 @@ var errRebuiltMeanwhile = fmt.Errorf("%w: the metadata group has just been rebui
 // topology is the cluster as this node knows it. It outlives the metadata group's
 // member, which is another one after the node has joined or left a cluster.
 type topology struct {
-	identity  *identity
+	identity  *identity.Identity
 	current   atomic.Pointer[slotmap.Map]
 	first     atomic.Pointer[slotmap.Map] // this process's first map of the present cluster
 	checkedAt atomic.Pointer[time.Time]   // when a peer last knew a metadata leader
@@ -49,7 +50,9 @@ type topology struct {
 	accepting    atomic.Pointer[[]slotmap.NodeID] // see marked_masters.go
 }
 
-func newTopology(m *slotmap.Map, i *identity, seen func(before, now *slotmap.Map)) *topology {
+func newTopology(
+	m *slotmap.Map, i *identity.Identity, seen func(before, now *slotmap.Map),
+) *topology {
 	t := &topology{identity: i, changed: make(chan struct{}), onNewer: seen}
 	t.current.Store(m)
 	t.first.Store(m)
@@ -108,11 +111,11 @@ func (t *topology) hasEnded(id slotmap.GroupID) bool {
 // therefore lacks this node's present incarnation or lists it in another group. It is false if the
 // node has been forgotten since: it would serve its old keys until its return is refused.
 func (t *topology) lacksThisNode(now, m *slotmap.Map) bool {
-	me := t.identity.record()
+	me := t.identity.Record()
 	if now.ClusterID != m.ClusterID || now.Version >= m.Version || !m.LacksVersion(now.Version) {
 		return false
 	}
-	mine, listed := now.ByServerID(me.serverID()), m.ByServerID(me.serverID())
+	mine, listed := now.ByServerID(me.ServerID()), m.ByServerID(me.ServerID())
 	if mine == nil || m.HasForgotten(mine, now.Version) {
 		return false
 	}
@@ -273,7 +276,7 @@ func (t *topology) metaMember() *metaraft.Member {
 }
 
 // Self implements server.Topology.
-func (t *topology) Self() slotmap.NodeID { return t.identity.record().Node }
+func (t *topology) Self() slotmap.NodeID { return t.identity.Record().Node }
 
 // MetaLeader implements server.Topology.
 func (t *topology) MetaLeader() slotmap.NodeID {

@@ -1,4 +1,4 @@
-package node
+package identity
 
 import (
 	"bytes"
@@ -19,7 +19,7 @@ import (
 var quiet = slog.New(slog.NewTextHandler(io.Discard, nil))
 
 // load is loadRecord, which must succeed.
-func load(t *testing.T, s persistence.Storage) *record {
+func load(t *testing.T, s persistence.Storage) *Record {
 	t.Helper()
 	r, err := loadRecord(s, quiet)
 	if err != nil {
@@ -43,7 +43,7 @@ func onlyConfig(t *testing.T, s persistence.Storage) *persistence.Memory {
 }
 
 // clustered gives the record a map of two nodes with a slot each; alone or in one group.
-func clustered(t *testing.T, s persistence.Storage, r *record, oneGroup bool) {
+func clustered(t *testing.T, s persistence.Storage, r *Record, oneGroup bool) {
 	t.Helper()
 	m := slotmap.NewMap(r.Cluster, slotmap.Node{ID: r.Node, Incarnation: r.Incarnation},
 		slotmap.Group{ID: r.Founding})
@@ -96,18 +96,18 @@ func TestLostDataDirectory(t *testing.T) {
 		r.Founding != "" {
 		t.Errorf("came back as %+v, was %+v", r, first)
 	}
-	i := newIdentity(lost, r)
-	if err := i.amend(func(*record) {}); err != nil {
+	i := New(lost, r)
+	if err := i.Amend(func(*Record) {}); err != nil {
 		t.Fatal(err)
 	}
 	before, _ := s.LoadConfig()
 	if now, _ := lost.LoadConfig(); string(now) != string(before) {
 		t.Errorf("a provisional incarnation has changed the config file to %s", now)
 	}
-	if err := newIdentity(s, r).makeFinal(); !errors.Is(err, errOtherDirectory) {
+	if err := New(s, r).MakeFinal(); !errors.Is(err, ErrOtherDirectory) {
 		t.Errorf("with the volume mounted under the running node: %v", err)
 	}
-	if err := i.makeFinal(); err != nil {
+	if err := i.MakeFinal(); err != nil {
 		t.Fatal(err)
 	}
 	if again := load(t, lost); again.Incarnation != r.Incarnation ||
@@ -119,12 +119,12 @@ func TestLostDataDirectory(t *testing.T) {
 // A volume is mounted under a node that was started without it. Whatever the node does next leaves
 // the volume as it is.
 func TestDirectoryOfAnotherIncarnation(t *testing.T) {
-	for name, use := range map[string]func(*identity) error{
-		"saving the map":   func(i *identity) error { return i.amend(func(*record) {}) },
-		"opening a store":  func(i *identity) error { return i.noteStore("group-g", true) },
-		"removing a store": func(i *identity) error { return i.dropStore("group-g") },
-		"being forgotten":  func(i *identity) error { return i.beginAnew(false, false, nil) },
-		"RESET":            (*identity).checkWritable,
+	for name, use := range map[string]func(*Identity) error{
+		"saving the map":   func(i *Identity) error { return i.Amend(func(*Record) {}) },
+		"opening a store":  func(i *Identity) error { return i.NoteStore("group-g", true) },
+		"removing a store": func(i *Identity) error { return i.DropStore("group-g") },
+		"being forgotten":  func(i *Identity) error { return i.BeginAnew(false, false, nil) },
+		"RESET":            (*Identity).CheckWritable,
 	} {
 		for _, alone := range []bool{true, false} { // only the other one is provisional
 			volume := persistence.NewMemory()
@@ -137,9 +137,9 @@ func TestDirectoryOfAnotherIncarnation(t *testing.T) {
 				t.Fatal(err)
 			}
 			_ = store.Close()
-			err = use(newIdentity(volume, load(t, onlyConfig(t, volume))))
+			err = use(New(volume, load(t, onlyConfig(t, volume))))
 			names, _ := volume.GroupNames()
-			if err == nil || len(names) != 1 || load(t, volume).serverID() != first.serverID() {
+			if err == nil || len(names) != 1 || load(t, volume).ServerID() != first.ServerID() {
 				t.Errorf("%s, alone %t: %v, and the volume has %v", name, alone, err, names)
 			}
 		}
@@ -152,7 +152,7 @@ func TestDirectoryIsEmptiedUnderTheNode(t *testing.T) {
 	first := load(t, s)
 	clustered(t, s, first, true)
 	emptied := onlyConfig(t, s)
-	if err := newIdentity(emptied, first).amend(func(*record) {}); err != nil {
+	if err := New(emptied, first).Amend(func(*Record) {}); err != nil {
 		t.Fatal(err)
 	}
 	if load(t, emptied).Incarnation == first.Incarnation {
@@ -248,7 +248,7 @@ func TestMissingGroupDirectory(t *testing.T) {
 	s := persistence.NewMemory()
 	first := load(t, s)
 	clustered(t, s, first, true)
-	own := memberKey{group: first.Founding, role: roleData}.store()
+	own := "group-" + string(first.Founding)
 	for _, name := range []string{own, "group-lost"} {
 		store, err := s.OpenGroup(name, persistence.GroupOptions{})
 		if err != nil {
@@ -303,11 +303,11 @@ func TestDataFromBeforeAReset(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := newIdentity(s, first)
-	if err := i.beginAnew(false, true, nil); err != nil {
+	i := New(s, first)
+	if err := i.BeginAnew(false, true, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := i.amend(func(r *record) { r.Map = json.RawMessage("{}") }); err != nil {
+	if err := i.Amend(func(r *Record) { r.Map = json.RawMessage("{}") }); err != nil {
 		t.Fatal(err)
 	}
 	store, err := s.OpenGroup("group-old", persistence.GroupOptions{})
@@ -351,7 +351,7 @@ func TestEveryByteOfIdentity(t *testing.T) {
 	s := persistence.NewMemory()
 	first := load(t, s)
 	clustered(t, s, first, true)
-	name := memberKey{group: first.Founding, role: roleData}.store()
+	name := "group-" + string(first.Founding)
 	store, err := s.OpenGroup(name, persistence.GroupOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -432,40 +432,18 @@ func (d *unsureDisk) WriteFile(name string, b []byte) error {
 func TestResetThatIsTriedAgain(t *testing.T) {
 	s := persistence.NewMemory()
 	before := load(t, s)
-	i := newIdentity(&unsureDisk{Storage: s}, before)
-	if i.beginAnew(false, false, nil) == nil {
+	i := New(&unsureDisk{Storage: s}, before)
+	if i.BeginAnew(false, false, nil) == nil {
 		t.Fatal("written to a full disk")
 	}
-	if i.amend(func(*record) {}) == nil {
+	if i.Amend(func(*Record) {}) == nil {
 		t.Error("the old name is written in the middle of a reset")
 	}
-	if i.beginAnew(false, false, nil) == nil {
+	if i.BeginAnew(false, false, nil) == nil {
 		t.Error("an identity that may not be synced is taken for written")
 	}
-	if load(t, s).serverID() == before.serverID() {
+	if load(t, s).ServerID() == before.ServerID() {
 		t.Error("the node starts under its old name")
-	}
-}
-
-// A map that could not be written is not taken for written.
-func TestMapIsWrittenWhenThereIsSpace(t *testing.T) {
-	s := &fullDisk{Storage: persistence.NewMemory()}
-	r := load(t, s)
-	m := slotmap.NewMap(r.Cluster, slotmap.Node{ID: r.Node, Incarnation: r.Incarnation},
-		slotmap.Group{ID: r.Founding})
-	i := newIdentity(s, r)
-	gs := &groups{process: &process{log: quiet}, identity: i, topology: newTopology(m, i, nil),
-		mu: newLock()}
-	s.full = true
-	if gs.trySaveMap() {
-		t.Error("written to a full disk")
-	}
-	s.full = false
-	if !gs.trySaveMap() {
-		t.Error("not written although there is space")
-	}
-	if r := load(t, s); !bytes.Equal(r.Map, i.record().Map) || len(r.Map) == 0 {
-		t.Errorf("the file has the map %s, not %s", r.Map, i.record().Map)
 	}
 }
 
@@ -474,19 +452,19 @@ func TestMapIsWrittenWhenThereIsSpace(t *testing.T) {
 // cluster.
 func TestJoiningIsWrittenBeforeItCounts(t *testing.T) {
 	s := &fullDisk{Storage: persistence.NewMemory()}
-	i := newIdentity(s, load(t, s))
+	i := New(s, load(t, s))
 	s.full = true
-	join := openJoin{Joining: "10.0.0.7:17000", JoinCluster: "other"}
+	join := OpenJoin{Joining: "10.0.0.7:17000", JoinCluster: "other"}
 	for range 2 {
-		if i.noteJoin(join) == nil {
+		if i.NoteJoin(join) == nil {
 			t.Error("written to a full disk")
 		}
 	}
-	if j := i.record(); j.JoinCluster != "" {
+	if j := i.Record(); j.JoinCluster != "" {
 		t.Errorf("it joins %s, says the memory only", j.JoinCluster)
 	}
 	s.full = false
-	if err := i.noteJoin(join); err != nil {
+	if err := i.NoteJoin(join); err != nil {
 		t.Error(err)
 	}
 	if r := load(t, s); r.JoinCluster != "other" {
@@ -494,37 +472,15 @@ func TestJoiningIsWrittenBeforeItCounts(t *testing.T) {
 	}
 }
 
-// Likewise a node that has founded its group: one that only believes to have written it would found
-// it again.
-func TestFoundingIsWrittenBeforeItCounts(t *testing.T) {
-	s := &fullDisk{Storage: persistence.NewMemory()}
-	gs := &groups{identity: newIdentity(s, load(t, s)), mu: newLock()}
-	store, err := s.OpenGroup("data", persistence.GroupOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	own := memberKey{group: gs.identity.record().Founding, role: roleData}
-	s.full = true
-	if gs.bootstrapOwn(own, store) == nil || gs.identity.record().Founded {
-		t.Error("founded, says the memory only")
-	}
-	s.full = false
-	if err := gs.bootstrapOwn(own, store); err != nil {
-		t.Error(err)
-	}
-	if !load(t, s).Founded {
-		t.Error("the file does not say that the group is founded")
-	}
-}
-
 // A node that is reset remembers the name that it had last, however many disks it has lost.
 func TestResetAfterManyLostDisks(t *testing.T) {
-	r := &record{Node: "n", Incarnation: newID(incarnationSize)}
+	r := &Record{Node: "n", Incarnation: randomHex(incarnationSize)}
 	for lost := range 2 * maxRemembered {
-		if !slices.Contains(r.successor(r.Node, nil).FormerIDs, r.serverID()) {
+		if !slices.Contains(r.successor(r.Node, nil).FormerIDs, r.ServerID()) {
 			t.Fatalf("after %d lost disks RESET forgets the name by which the cluster knows it", lost)
 		}
-		r.LostToo, r.Incarnation = appendBounded(r.LostToo, r.Incarnation), newID(incarnationSize)
+		r.LostToo = AppendBounded(r.LostToo, r.Incarnation)
+		r.Incarnation = randomHex(incarnationSize)
 	}
 }
 
@@ -539,11 +495,105 @@ func TestKeptUsersHaveTheirOwnChecksum(t *testing.T) {
 	if err != nil || len(read.Kept.Users) != 1 {
 		t.Fatalf("read %v, %v", read, err)
 	}
-	read.Kept = keptUsers{}
+	read.Kept = KeptUsers{}
 	if sum, _ := read.sum(); sum != read.Sum {
 		t.Error("a build that does not know kept users would refuse the file")
 	}
 	if _, err := decodeRecord(bytes.Replace(b, []byte(`"off"`), []byte(`"on"`), 1)); err == nil {
 		t.Error("changed rules are accepted")
+	}
+}
+
+// An older build skips the count when it reads the config file, and checks the sum of the rest.
+func TestConfigFileWithoutItsCount(t *testing.T) {
+	r := freshRecord("")
+	r.Starts = 7
+	b, err := r.encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	read, err := decodeRecord([]byte(strings.Replace(string(b), `"starts"`, `"unknown"`, 1)))
+	if err != nil || read.Starts != 0 {
+		t.Errorf("%+v, %v", read, err)
+	}
+}
+
+// The operator has removed the groups and the identity of a refused copy, but not its count.
+func TestRejoinBesideAnOldCount(t *testing.T) {
+	s := persistence.NewMemory()
+	r := load(t, s)
+	r.Starts = 7
+	clustered(t, s, r, true)
+	lost := onlyConfig(t, s)
+	if err := lost.WriteFile(startsFile, []byte("1")); err != nil {
+		t.Fatal(err)
+	}
+	if err := New(lost, load(t, lost)).MakeFinal(); err != nil {
+		t.Fatal(err)
+	}
+	load(t, lost)
+}
+
+// A note stops the incarnation that wrote it, and no later one.
+func TestNotes(t *testing.T) {
+	for cause, text := range map[Cause]string{Diverged: "differs", Lost: "aside to rejoin"} {
+		s := persistence.NewMemory()
+		i := New(s, load(t, s))
+		if err := i.WriteNote(Note{Cause: cause, Reason: "the reason"}); err != nil {
+			t.Fatal(err)
+		}
+		_, err := Load(s, slotmap.NewestLevel, quiet)
+		if err == nil || !strings.Contains(err.Error(), text) ||
+			!strings.Contains(err.Error(), "the reason") {
+			t.Errorf("%s: %v", cause, err)
+		}
+		note, _ := s.ReadFile(cause.file())
+		emptied := onlyConfig(t, s)
+		_ = emptied.WriteFile(cause.file(), note)
+		if _, err := Load(emptied, slotmap.NewestLevel, quiet); err != nil {
+			t.Errorf("%s, without the data: %v", cause, err)
+		}
+	}
+}
+
+func TestNoteOfTheSecondFormat(t *testing.T) {
+	s := persistence.NewMemory()
+	_ = s.WriteFile("diverged.json", fmt.Appendf(nil,
+		`{"version":1,"incarnation":%q,"group":"g","reason":"why"}`, load(t, s).Incarnation))
+	_, err := Load(s, slotmap.NewestLevel, quiet)
+	if err == nil || !strings.Contains(err.Error(), "group g differs") {
+		t.Error(err)
+	}
+}
+
+// The config file's version follows the cluster's level, so a build that is too old refuses it.
+func TestLevelOfConfigFile(t *testing.T) {
+	s := persistence.NewMemory()
+	r := load(t, s)
+	clustered(t, s, r, false)
+	file := func() string {
+		b, err := s.LoadConfig()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(b)
+	}
+	saved := string(r.Map)
+	for level := slotmap.LevelFirst; level <= slotmap.NewestLevel; level++ {
+		r.Map = []byte(strings.Replace(saved, `"v":2`, fmt.Sprintf(`"v":%d`, level), 1))
+		if err := save(s, r); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.HasPrefix(file(), fmt.Sprintf(`{"version":%d,`, level+1)) ||
+			load(t, s).Level() != level {
+			t.Errorf("at level %d: %.40s", level, file())
+		}
+	}
+	if err := s.SaveConfig([]byte(`{"version":200,"new":"field"}`)); err != nil {
+		t.Fatal(err)
+	}
+	_, err := Load(s, slotmap.NewestLevel, quiet)
+	if !errors.Is(err, slotmap.ErrLevel) || strings.Contains(err.Error(), "remove") {
+		t.Errorf("of a later build: %v", err)
 	}
 }
