@@ -26,7 +26,6 @@ func rules() map[string][]string {
 		"fsm/lua/syntax":     nil,
 		"fsm/lua":            {"fsm/lua/syntax", "fsm/command", "fsm/keyspace", "resp", "slotmap"},
 		"fsm":                {"fsm/command", "fsm/keyspace", "persistence/rdb", "resp", "slotmap"},
-		"persistence":        {"persistence/collector", "persistence/rdb"},
 		"persistence/rdb":    {"persistence/layout"},
 		"shardgroup/bus":     {"slotmap"},
 		"shardgroup/replica": {"persistence", "shardgroup/bus"},
@@ -74,6 +73,16 @@ func rules() map[string][]string {
 		"jepsen/differential":     {},
 		"jepsen/differential/gen": {"jepsen/differential/reply"},
 		"jepsen/sim":              {"..."},
+
+		"persistence": {"persistence/boltlog", "persistence/collector", "persistence/internal/disk",
+			"persistence/internal/raftstore", "persistence/wal"},
+		"persistence/boltlog": {"persistence/internal/disk", "persistence/internal/raftstore"},
+		"persistence/wal":     {"persistence/internal/disk", "persistence/internal/raftstore"},
+		"persistence/memstore": {"persistence", "persistence/internal/disk",
+			"persistence/internal/raftstore"},
+		"persistence/internal/disk":      {},
+		"persistence/internal/raftstore": {"persistence/internal/disk"},
+		"persistence/internal/storetest": {},
 	}
 	for _, l := range leaves {
 		r[l] = nil
@@ -82,7 +91,9 @@ func rules() map[string][]string {
 }
 
 // raftUsers may know hashicorp/raft.
-var raftUsers = []string{"persistence", "shardgroup/replica"}
+var raftUsers = []string{"persistence", "persistence/boltlog", "persistence/memstore",
+	"persistence/wal", "persistence/internal/raftstore", "persistence/internal/storetest",
+	"shardgroup/replica"}
 
 // TestImports keeps the DAG of packages, and Raft's library where it belongs.
 func TestImports(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/metaraft"
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -137,7 +137,7 @@ func (x *chaos) rejoin(n *node) {
 
 // blank starts a node on a new disk with the map that a change led to.
 func (x *chaos) blank(n *node, change func() slotmap.Change) {
-	n.disk = persistence.NewMemory()
+	n.disk = memstore.New()
 	known := x.mustChange(change())
 	x.mu.Lock()
 	defer x.mu.Unlock()

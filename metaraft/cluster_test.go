@@ -14,6 +14,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -40,7 +41,7 @@ type node struct {
 	c      *cluster
 	name   string
 	inc    string
-	disk   *persistence.Memory
+	disk   *memstore.Memory
 	bus    *bus.Bus
 	member *metaraft.Member // nil while down
 	maps   []*slotmap.Map   // all that OnMap was given; read it only when the member is closed
@@ -104,7 +105,7 @@ func (n *node) serverID() string { self := n.self(); return self.ServerID() }
 func (c *cluster) node(name string) *node {
 	n := c.nodes[name]
 	if n == nil {
-		n = &node{c: c, name: name, inc: "i1", disk: persistence.NewMemory()}
+		n = &node{c: c, name: name, inc: "i1", disk: memstore.New()}
 		c.nodes[name] = n
 	}
 	return n

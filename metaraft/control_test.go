@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/redoubtdb/redoubt/metaraft"
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -156,7 +156,7 @@ func TestOptionsAreChecked(t *testing.T) {
 		"another's map":      {Self: "n2:i1", Genesis: alone},
 		"another life's map": {Self: "n1:i2", Genesis: alone},
 	} {
-		_, err := metaraft.Open(metaraft.Deps{OpenStore: storeIn(persistence.NewMemory()),
+		_, err := metaraft.Open(metaraft.Deps{OpenStore: storeIn(memstore.New()),
 			Logger: testLogger()}, o)
 		if err == nil {
 			t.Errorf("%s: accepted", name)

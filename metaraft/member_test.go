@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -57,7 +57,7 @@ func TestFounderWithoutDisk(t *testing.T) {
 		n := c.nodes["n1"]
 		known := c.eventuallySame()
 		n.stop()
-		_, err := metaraft.Open(metaraft.Deps{OpenStore: storeIn(persistence.NewMemory()), Bus: n.bus,
+		_, err := metaraft.Open(metaraft.Deps{OpenStore: storeIn(memstore.New()), Bus: n.bus,
 			Logger: c.log},
 			metaraft.Options{Self: n.serverID(), Known: known,
 				Genesis: slotmap.NewMap("c", n.self(), slotmap.Group{ID: "g-n1"})})
@@ -210,7 +210,7 @@ func TestNewIncarnation(t *testing.T) {
 		c.eventuallySame()
 		lost := c.nodes["n3"]
 		lost.kill()
-		lost.disk, lost.inc = persistence.NewMemory(), "i2"
+		lost.disk, lost.inc = memstore.New(), "i2"
 		known := c.change("n2", slotmap.RenewIncarnation("n3", "i1", "i2"))
 		lost.start(nil, known)
 		c.eventuallyVoters(c.nodes["n1"], "n1:i1", "n2:i1", "n3:i2")

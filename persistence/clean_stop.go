@@ -8,6 +8,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // closed.json exists in a group's directory from a clean stop until the next opening. It records
@@ -35,14 +38,14 @@ var errMixedFiles = errors.New("this snapshot is newer than the other files, as 
 func markEnd(dir string, last uint64) error {
 	info := closedInfo{Last: last}
 	// Without the sync a removed snapshot may come back. After an error the rest is still of use.
-	if syncDir(filepath.Join(dir, snapshotsName)) == nil {
+	if disk.SyncDir(filepath.Join(dir, snapshotsName)) == nil {
 		if _, index, err := highestSnapshot(dir); err == nil {
 			info.Highest = max(last, index)
 		}
 	}
 	log := filepath.Join(dir, boltLogName)
 	// The checksum covers free pages too, which a transaction on a full disk leaves unsynced.
-	if err := ifExists(syncPath(log)); err != nil {
+	if err := disk.IfExists(disk.SyncPath(log)); err != nil {
 		return err
 	}
 	sum, err := sumFile(log)
@@ -55,7 +58,7 @@ func markEnd(dir string, last uint64) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(filepath.Join(dir, closedName), seal(body), dataFileMode)
+	return disk.ReplaceFile(filepath.Join(dir, closedName), disk.Seal(body), disk.FileMode)
 }
 
 // forgetSum removes the checksum from closed.json before the bolt file is opened. Opening changes
@@ -69,7 +72,7 @@ func forgetSum(dir string, info *closedInfo) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(filepath.Join(dir, closedName), seal(body), dataFileMode)
+	return disk.ReplaceFile(filepath.Join(dir, closedName), disk.Seal(body), disk.FileMode)
 }
 
 // readEnd reads closed.json before the log is opened, and compares the snapshots and the bolt file
@@ -83,19 +86,19 @@ func readEnd(dir string) (info *closedInfo, err error) {
 	if err != nil {
 		return nil, err
 	}
-	body, err := unseal(b)
+	body, err := disk.Unseal(b)
 	if err == nil {
 		err = json.Unmarshal(body, &info)
 	}
 	if err != nil {
-		return nil, at(path, err)
+		return nil, disk.Damaged(path, err)
 	}
 	snapshot, index, err := highestSnapshot(dir)
 	if err != nil {
 		return nil, err
 	}
 	if info.Highest > 0 && index > info.Highest {
-		return nil, at(snapshot, errMixedFiles)
+		return nil, disk.Damaged(snapshot, errMixedFiles)
 	}
 	if info.Bolt == nil {
 		return info, nil
@@ -103,7 +106,7 @@ func readEnd(dir string) (info *closedInfo, err error) {
 	log := filepath.Join(dir, boltLogName)
 	sum, err := sumFile(log)
 	if err == nil && sum != *info.Bolt {
-		err = at(log, errSeal)
+		err = disk.Damaged(log, disk.ErrChecksum)
 	}
 	return info, err
 }
@@ -112,7 +115,7 @@ func readEnd(dir string) (info *closedInfo, err error) {
 func highestSnapshot(dir string) (path string, highest uint64, err error) {
 	entries, err := os.ReadDir(filepath.Join(dir, snapshotsName))
 	for _, e := range entries {
-		if _, index, _, _ := parseID(e.Name()); index > highest {
+		if _, index, _, _ := raftstore.ParseID(e.Name()); index > highest {
 			path, highest = filepath.Join(dir, snapshotsName, e.Name()), index
 		}
 	}
@@ -125,13 +128,13 @@ func checkEnd(dir string, info *closedInfo, last uint64) error {
 		return nil
 	}
 	if last < info.Last {
-		return at(dir,
+		return disk.Damaged(dir,
 			fmt.Errorf("the log ended at index %d when it was closed, and ends at %d now", info.Last, last))
 	}
 	if err := os.Remove(filepath.Join(dir, closedName)); err != nil {
 		return err
 	}
-	return syncDir(dir)
+	return disk.SyncDir(dir)
 }
 
 // sumFile returns a file's checksum.
@@ -150,6 +153,6 @@ type checksumWriter struct{ sum *uint32 }
 
 // Write adds b.
 func (s checksumWriter) Write(b []byte) (int, error) {
-	*s.sum = updateChecksum(*s.sum, b)
+	*s.sum = disk.UpdateChecksum(*s.sum, b)
 	return len(b), nil
 }

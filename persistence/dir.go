@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 	"golang.org/x/sys/unix"
 )
 
@@ -66,7 +68,7 @@ func dataDirName(config string) string {
 }
 
 func (d *Dir) start() error {
-	if err := makeDir(d.data); err != nil {
+	if err := disk.MakeDir(d.data); err != nil {
 		return err
 	}
 	lock, err := lockFile(filepath.Join(d.data, lockName))
@@ -74,7 +76,7 @@ func (d *Dir) start() error {
 		return err
 	}
 	groups := filepath.Join(d.data, groupsName)
-	if err := errors.Join(makeDir(groups), d.syncNames(), sweep(groups)); err != nil {
+	if err := errors.Join(disk.MakeDir(groups), d.syncNames(), disk.Sweep(groups)); err != nil {
 		lock.Close()
 		return err
 	}
@@ -90,8 +92,8 @@ func (d *Dir) sweepSnapshots() {
 	names, _ := d.GroupNames()
 	for _, name := range names {
 		path := filepath.Join(d.group(name), snapshotsName)
-		if syncDir(path) == nil { // or a crash could leave a part of a snapshot under its old name
-			_ = sweep(path)
+		if disk.SyncDir(path) == nil { // or a crash could leave a part of a snapshot under its old name
+			_ = disk.Sweep(path)
 		}
 	}
 }
@@ -100,7 +102,8 @@ func (d *Dir) sweepSnapshots() {
 // explains why.
 func (d *Dir) syncNames() error {
 	groups := filepath.Join(d.data, groupsName)
-	return errors.Join(syncDir(filepath.Dir(d.config)), syncDir(d.data), syncDir(groups))
+	return errors.Join(disk.SyncDir(filepath.Dir(d.config)), disk.SyncDir(d.data),
+		disk.SyncDir(groups))
 }
 
 // Path returns the data directory's path.
@@ -151,7 +154,7 @@ func (d *Dir) SaveConfig(b []byte) error {
 	if err := d.check(); err != nil {
 		return err
 	}
-	return replaceFile(d.config, b, configFileMode)
+	return disk.ReplaceFile(d.config, b, configFileMode)
 }
 
 // ReadFile returns a file of the data directory.
@@ -175,10 +178,10 @@ func (d *Dir) WriteFile(name string, b []byte) error {
 // file returns the path of a file of the data directory. The names the directory
 // itself uses, and those of temporary files, are refused.
 func (d *Dir) file(name string) (string, error) {
-	if err := checkName(name); err != nil {
+	if err := disk.CheckName(name); err != nil {
 		return "", err
 	}
-	if name == lockName || name == groupsName || strings.HasSuffix(name, tempSuffix) {
+	if name == lockName || name == groupsName || strings.HasSuffix(name, disk.TempSuffix) {
 		return "", fmt.Errorf("%q: %w", name, ErrBadName)
 	}
 	return filepath.Join(d.data, name), d.check()
@@ -186,10 +189,10 @@ func (d *Dir) file(name string) (string, error) {
 
 // OpenGroup opens a group, and makes it where there is none.
 func (d *Dir) OpenGroup(name string, o GroupOptions) (*GroupStore, error) {
-	if err := checkName(name); err != nil {
+	if err := disk.CheckName(name); err != nil {
 		return nil, err
 	}
-	o, err := o.withDefaults()
+	o, err := o.WithDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -211,7 +214,9 @@ func (g *groupFiles) store(closeStore func() error) *GroupStore {
 		Close:     closeStore,
 		Torn:      g.torn,
 		ClearTorn: func() error {
-			return g.guard.write("clear torn", func() error { return setFlag(g.path, tornName, false) })
+			return g.guard.Write("clear torn", func() error {
+				return disk.SetFlag(g.path, raftstore.TornName, false)
+			})
 		},
 
 		KeepNewestSnapshot: g.snapshots.keepNewest,
@@ -283,7 +288,7 @@ func (d *Dir) closeGroup(name string, g *groupFiles) (err error) {
 
 // RemoveGroup deletes a group that is not open.
 func (d *Dir) RemoveGroup(name string) error {
-	if err := checkName(name); err != nil {
+	if err := disk.CheckName(name); err != nil {
 		return err
 	}
 	d.mu.Lock()
@@ -294,7 +299,7 @@ func (d *Dir) RemoveGroup(name string) error {
 	case d.inUse(name):
 		return fmt.Errorf("remove group %s: %w", name, ErrGroupOpen)
 	}
-	if err := removeDir(d.group(name)); err != nil {
+	if err := disk.RemoveDir(d.group(name)); err != nil {
 		return fmt.Errorf("remove group %s: %w", name, err)
 	}
 	return nil
@@ -315,32 +320,11 @@ func groupNames(data string) ([]string, error) {
 	}
 	var names []string
 	for _, e := range entries {
-		if e.IsDir() && checkName(e.Name()) == nil {
+		if e.IsDir() && disk.CheckName(e.Name()) == nil {
 			names = append(names, e.Name())
 		}
 	}
 	return names, nil
-}
-
-// checkName checks that name is one plain path element: letters, digits, '-',
-// '_' and '.', not beginning with a '.'.
-func checkName(name string) error {
-	if name == "" || len(name) > maxNameBytes || name[0] == '.' ||
-		strings.ContainsFunc(name, notPlain) {
-		return fmt.Errorf("%q: %w", name, ErrBadName)
-	}
-	return nil
-}
-
-const maxNameBytes = 128
-
-func notPlain(r rune) bool {
-	switch {
-	case 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z', '0' <= r && r <= '9',
-		r == '-', r == '_', r == '.':
-		return false
-	}
-	return true
 }
 
 // lockFile creates path if necessary, locks it exclusively and returns the open file. The lock is
@@ -350,7 +334,7 @@ func lockFile(path string) (*os.File, error) {
 }
 
 func openLocked(path string, flag, how int) (*os.File, error) {
-	f, err := os.OpenFile(path, flag, dataFileMode)
+	f, err := os.OpenFile(path, flag, disk.FileMode)
 	if err != nil {
 		return nil, err
 	}
@@ -363,4 +347,14 @@ func openLocked(path string, flag, how int) (*os.File, error) {
 		return nil, fmt.Errorf("%s: %w", path, ErrLocked)
 	}
 	return nil, fmt.Errorf("lock %s: %w", path, err)
+}
+
+// configFileMode lets only its owner read the configuration file, like the data directory: it
+// contains the cluster's key.
+const configFileMode = 0o600
+
+// ReplaceFile replaces the contents of path, a file outside of a Storage, with b. It is atomic even
+// if the power fails. Calls for the same path must not be concurrent.
+func ReplaceFile(path string, b []byte, mode fs.FileMode) error {
+	return disk.ReplaceFile(path, b, mode)
 }

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
 )
 
 func TestDirIsLocked(t *testing.T) {
@@ -232,4 +234,19 @@ func TestGroupThatMayNotExist(t *testing.T) {
 	if e, ok := errors.AsType[*fs.PathError](err); !ok || e.Path != d.group("g") {
 		t.Errorf("refused with %v", err)
 	}
+}
+
+// The name of a directory is no pattern: neither a wrong one, nor one that fits another node's.
+func TestOddNamesOfDirectories(t *testing.T) {
+	work := t.TempDir()
+	open := func(name string) *GroupStore {
+		check(t, os.MkdirAll(filepath.Join(work, name), disk.DirMode))
+		g, err := openTestDir(t, filepath.Join(work, name)).OpenGroup("g", GroupOptions{})
+		check(t, err)
+		return g
+	}
+	check(t, open("node1").Log.StoreLogs(entries(1, 3, 1)))
+	open("node[1]")
+	onlySegment(t, filepath.Join(groupDir(filepath.Join(work, "node1")), walName))
+	open("node[")
 }

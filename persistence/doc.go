@@ -20,5 +20,6 @@
 //     after the newest snapshot, and does not end before the snapshot unless it
 //     is empty.
 //
-// Dir keeps it all in real files; Memory is its twin for tests in virtual time.
+// Dir keeps it all in real files, with the log in package wal or boltlog. Package memstore is its
+// twin for tests in virtual time.
 package persistence

@@ -111,15 +111,6 @@ func TestDamageIsRefused(t *testing.T) {
 	}
 }
 
-// usedBytes is a file's size without the zeros at its end.
-func usedBytes(b []byte) int64 {
-	n := len(b)
-	for n > 0 && b[n-1] == 0 {
-		n--
-	}
-	return int64(n)
-}
-
 // matchingPath finds the file of another group; snapshots have other names.
 func matchingPath(t *testing.T, dir, file string) string {
 	t.Helper()

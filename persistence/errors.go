@@ -3,6 +3,9 @@ package persistence
 import (
 	"errors"
 	"fmt"
+
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // Errors of opening.
@@ -21,9 +24,8 @@ var (
 	ErrNewFormat = errors.New("a newer release has written it: start that release")
 	// ErrGroupOpen is returned when a group is opened twice, or removed while open.
 	ErrGroupOpen = errors.New("the group's storage is open")
-	// ErrBadName is returned when a file's or group's name is not one plain path
-	// element.
-	ErrBadName = errors.New("not a plain name")
+	// ErrBadName is returned when a file's or group's name is not one plain path element.
+	ErrBadName = disk.ErrBadName
 	// ErrUnknownEngine is returned when GroupOptions.Engine is not a known engine.
 	ErrUnknownEngine = errors.New("unknown log engine")
 )
@@ -31,14 +33,13 @@ var (
 // Errors of use.
 var (
 	// ErrClosed is returned by everything after Close.
-	ErrClosed = errors.New("storage is closed")
+	ErrClosed = disk.ErrClosed
 	// ErrFailed is returned by every write after one that failed.
-	ErrFailed = errors.New("storage has failed before")
-	// ErrEntryTooLarge is returned when an entry is larger than MaxEntryBytes;
-	// nothing was written.
-	ErrEntryTooLarge = errors.New("log entry too large")
+	ErrFailed = raftstore.ErrFailed
+	// ErrEntryTooLarge is returned when an entry is larger than MaxEntryBytes; nothing was written.
+	ErrEntryTooLarge = raftstore.ErrEntryTooLarge
 	// ErrGap is returned when an entry stored is not the one after the last.
-	ErrGap = errors.New("log entry is not the next")
+	ErrGap = raftstore.ErrGap
 	// ErrSnapshotRefused is returned when CheckSnapshot refused a snapshot.
 	ErrSnapshotRefused = errors.New("snapshot refused")
 	// ErrNoSnapshot is returned when a snapshot is opened that does not exist.
@@ -86,3 +87,9 @@ func (e *unknownEngineError) Error() string {
 }
 
 func (e *unknownEngineError) Unwrap() error { return ErrUnknownEngine }
+
+// IsDiskFull reports whether a write found no space.
+func IsDiskFull(err error) bool { return disk.IsDiskFull(err) }
+
+// RewrapDiskFull makes IsDiskFull work for an error of raft, which keeps only the text of a cause.
+func RewrapDiskFull(err error) error { return disk.RewrapDiskFull(err) }

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-
 	"github.com/redoubtdb/redoubt/jepsen/tier"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // specimen is a group that is damaged again and again: its files after a clean stop, or after
@@ -35,7 +35,7 @@ func newSpecimen(t *testing.T, engine string, crashed bool) *specimen {
 	t.Helper()
 	work := t.TempDir()
 	d := openTestDir(t, work)
-	g, err := d.OpenGroup("g", GroupOptions{Engine: engine, segmentBytes: specimenSegment})
+	g, err := d.OpenGroup("g", GroupOptions{Engine: engine, SegmentBytes: specimenSegment})
 	check(t, err)
 	check(t, g.Log.StoreLogs(entries(1, 5, 1)))
 	check(t, g.Log.StoreLogs(entries(6, 10, 1)))
@@ -68,7 +68,7 @@ func (s *specimen) try(t *testing.T, file string, damaged []byte, what string) {
 		check(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, path)), 0o700))
 		check(t, os.WriteFile(filepath.Join(dir, path), b, 0o600))
 	}
-	g, err := openGroup(dir, GroupOptions{RetainSnapshots: 1, segmentBytes: specimenSegment},
+	g, err := openGroup(dir, GroupOptions{RetainSnapshots: 1, SegmentBytes: specimenSegment},
 		slog.New(slog.DiscardHandler))
 	if err != nil {
 		var c *CorruptError
@@ -86,7 +86,7 @@ func (s *specimen) try(t *testing.T, file string, damaged []byte, what string) {
 
 // wrong compares an opened group with what it was. After a crash bolt may undo the last append.
 func (s *specimen) wrong(g *groupFiles) string {
-	first, last, err := logRange(g.log)
+	first, last, err := raftstore.LogRange(g.log)
 	undone := s.crashed && s.files[boltLogName] != nil && last == 10
 	if err != nil || first != 6 || last != 12 && !undone {
 		return fmt.Sprintf("the log is from %d to %d (%v)", first, last, err)

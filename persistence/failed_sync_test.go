@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // thinDisk makes a disk that has less space than it says, as thinly provisioned volumes may, with a
@@ -52,7 +54,7 @@ func thinDisk(t *testing.T, mib int) (image, dir string, fill func()) {
 func TestEntriesWhoseSyncFailed(t *testing.T) {
 	image, work, fill := thinDisk(t, 64)
 	d := openTestDir(t, work)
-	g, err := d.OpenGroup("g", GroupOptions{segmentBytes: 8 << 20})
+	g, err := d.OpenGroup("g", GroupOptions{SegmentBytes: 8 << 20})
 	check(t, err)
 	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
 	syncAll(t, work)
@@ -69,7 +71,7 @@ func TestEntriesWhoseSyncFailed(t *testing.T) {
 	// Linux 7.3 does not read what it has failed to write until the file system is mounted again.
 	if !errors.Is(err, syscall.EIO) {
 		check(t, err)
-		w.told.first, w.told.last, err = logRange(g.Log)
+		w.told.first, w.told.last, err = raftstore.LogRange(g.Log)
 		check(t, err)
 	}
 	copied, told := w.cutPower(t, image)

@@ -17,6 +17,10 @@ import (
 	"syscall"
 
 	"github.com/hashicorp/raft"
+	"github.com/redoubtdb/redoubt/persistence/boltlog"
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
+	"github.com/redoubtdb/redoubt/persistence/wal"
 )
 
 // A group's directory:
@@ -27,9 +31,9 @@ import (
 //	log.db            the log, engine boltdb
 //	marks             numbers that outlive the process, see marks.go
 //	closed.json       where the log ended at a clean stop, see clean_stop.go
-//	last_sync         how far wal/ was synced, for a start after a crash, see last_sync.go
+//	last_sync         how far wal/ was synced, for a start after a crash, see wal/last_sync.go
 //	unsynced          exists while the log is not synced at each append, see lazy.go
-//	torn              exists while the log may lack acknowledged entries, see log_end.go
+//	torn              exists while the log may lack acknowledged entries, see wal/log_end.go
 //	snapshots/ID/     one directory a snapshot, see snapshots.go
 //
 // The directory is created under a temporary name and renamed when it is complete. Only
@@ -47,7 +51,7 @@ const (
 type groupInfo struct {
 	Version uint64 `json:"version"`
 	Engine  string `json:"engine"`
-	Salt    uint64 `json:"salt,omitempty"` // see log_end.go; 0 in groups that older builds made
+	Salt    uint64 `json:"salt,omitempty"` // see wal/log_end.go; 0 in groups that older builds made
 }
 
 // groupVersion rises with any change of a group's files that a release before could not read. It is
@@ -61,25 +65,19 @@ type groupFiles struct {
 	stable    raft.StableStore
 	snapshots *snapshotDir
 	marks     *Marks
-	guard     *guard
-	spaceWait *spaceWait
-	disposer  *disposer
-	tail      logTail     // of the engine wal
+	guard     *raftstore.Guard
+	spaceWait *disk.SpaceWait
+	disposer  *disk.Disposer
+	tail      wal.Tail    // of the engine wal
 	closers   []io.Closer // in the order of opening
 	torn      bool        // see GroupStore.Torn
 	markEnd   bool        // the group opened without damage, so close may write closed.json
 	closing   sync.Once   // for Dir.closeGroup
 }
 
-// engineLog is what a log engine opens.
-type engineLog interface {
-	raft.LogStore
-	io.Closer
-}
-
 // createGroup makes the directory of a new group.
 func createGroup(path, engine string) error {
-	fresh := filepath.Join(filepath.Dir(path), newPrefix+filepath.Base(path))
+	fresh := filepath.Join(filepath.Dir(path), disk.NewPrefix+filepath.Base(path))
 	if err := os.RemoveAll(fresh); err != nil {
 		return err
 	}
@@ -89,11 +87,11 @@ func createGroup(path, engine string) error {
 	if err := os.Rename(fresh, path); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(path))
+	return disk.SyncDir(filepath.Dir(path))
 }
 
 func fillGroup(path, engine string) error {
-	if err := os.Mkdir(path, dataDirMode); err != nil {
+	if err := os.Mkdir(path, disk.DirMode); err != nil {
 		return err
 	}
 	if err := createMarks(path); err != nil {
@@ -103,21 +101,21 @@ func fillGroup(path, engine string) error {
 	if err != nil {
 		return err
 	}
-	if err := writeSynced(filepath.Join(path, groupFileName), info, dataFileMode); err != nil {
+	if err := disk.WriteSynced(filepath.Join(path, groupFileName), info, disk.FileMode); err != nil {
 		return err
 	}
-	if err := os.Mkdir(filepath.Join(path, snapshotsName), dataDirMode); err != nil {
+	if err := os.Mkdir(filepath.Join(path, snapshotsName), disk.DirMode); err != nil {
 		return err
 	}
 	if err := createStable(filepath.Join(path, stableName)); err != nil {
 		return err
 	}
 	if engine == EngineBolt {
-		err = createBolt(filepath.Join(path, boltLogName))
+		err = boltlog.Create(filepath.Join(path, boltLogName))
 	} else {
-		err = createWAL(filepath.Join(path, walName))
+		err = wal.Create(filepath.Join(path, walName))
 	}
-	return errors.Join(err, syncDir(path))
+	return errors.Join(err, disk.SyncDir(path))
 }
 
 // openGroup opens an existing group.
@@ -137,8 +135,8 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 	if err := g.syncNames(info.Engine); err != nil {
 		return err
 	}
-	g.guard = &guard{onFailure: o.OnFailure}
-	g.spaceWait, g.disposer = newSpaceWait(g.path, o.waiting, log), newDisposer(log)
+	g.guard = &raftstore.Guard{OnFailure: o.OnFailure}
+	g.spaceWait, g.disposer = disk.NewSpaceWait(g.path, o.waiting, log), disk.NewDisposer(log)
 	g.closers = append(g.closers, g.disposer)
 	marks, err := openMarks(g.path, g.spaceWait)
 	if err != nil {
@@ -160,34 +158,34 @@ func (g *groupFiles) openFiles(o GroupOptions, log *slog.Logger) error {
 		return err
 	}
 	g.closers = append(g.closers, g.snapshots)
-	guarded := &guardedLog{LogStore: entries, guard: g.guard}
-	if g.tail.lazy {
-		guarded.syncLog, guarded.syncs, g.snapshots.syncLog = g.syncLog, o.mustSync, g.syncLog
+	guarded := &raftstore.GuardedLog{LogStore: entries, Guard: g.guard}
+	if g.tail.Lazy {
+		guarded.SyncLog, guarded.SyncEntry, g.snapshots.syncLog = g.syncLog, o.SyncEntry, g.syncLog
 		if o.SyncEvery > 0 {
 			g.closers = append(g.closers, startPeriodicSync(o.SyncEvery, g.syncLog))
 		}
 	}
-	g.log, g.stable = guarded, &guardedStable{stable, g.guard}
+	g.log, g.stable = guarded, &raftstore.GuardedStable{StableStore: stable, Guard: g.guard}
 	// Without the guard: it would report a full disk to OnFailure, though the caller can try again.
-	err = reconcile(entries, g.snapshots, g.snapshots.damaged())
-	if errors.Is(err, errMissing) {
-		return at(g.path, err)
+	err = raftstore.Reconcile(entries, g.snapshots, g.snapshots.damaged())
+	if errors.Is(err, raftstore.ErrMissing) {
+		return disk.Damaged(g.path, err)
 	}
 	g.markEnd = err == nil
-	g.spaceWait.armed.Store(true)
+	g.spaceWait.Armed.Store(true)
 	return err
 }
 
 // syncLog makes the entries that were stored with NoSync durable.
-func (g *groupFiles) syncLog() error { return g.guard.write("sync log", g.tail.sync) }
+func (g *groupFiles) syncLog() error { return g.guard.Write("sync log", g.tail.Sync) }
 
 // syncNames syncs the group's directories. The previous process may have been killed between a
 // rename and the directory sync after it. This process would then rely on a vote, a list of
 // segments or a snapshot that a power failure could still undo.
 func (g *groupFiles) syncNames(engine string) error {
-	err := errors.Join(syncDir(g.path), syncDir(filepath.Join(g.path, snapshotsName)))
+	err := errors.Join(disk.SyncDir(g.path), disk.SyncDir(filepath.Join(g.path, snapshotsName)))
 	if engine == EngineWAL {
-		err = errors.Join(err, syncDir(filepath.Join(g.path, walName)))
+		err = errors.Join(err, disk.SyncDir(filepath.Join(g.path, walName)))
 	}
 	return err
 }
@@ -207,13 +205,13 @@ func (g *groupFiles) info(wanted string, log *slog.Logger) (info groupInfo, err 
 		return info, err
 	}
 	if err := json.Unmarshal(b, &info); err != nil {
-		return info, at(path, err)
+		return info, disk.Damaged(path, err)
 	}
 	if err := checkVersion(info.Version, groupVersion); err != nil {
-		return info, at(path, err)
+		return info, disk.Damaged(path, err)
 	}
 	if info.Engine != EngineWAL && info.Engine != EngineBolt {
-		return info, at(path, fmt.Errorf("engine %q", info.Engine))
+		return info, disk.Damaged(path, fmt.Errorf("engine %q", info.Engine))
 	}
 	_, err = os.Stat(filepath.Join(g.path, marksName))
 	if info.Salt == 0 && errors.Is(err, fs.ErrNotExist) { // format 2 added both
@@ -227,7 +225,9 @@ func (g *groupFiles) info(wanted string, log *slog.Logger) (info groupInfo, err 
 }
 
 // openLog opens the log and compares its end with what a clean stop noted.
-func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (engineLog, error) {
+func (g *groupFiles) openLog(
+	info groupInfo, o GroupOptions, log *slog.Logger,
+) (raftstore.Engine, error) {
 	end, err := readEnd(g.path)
 	if err != nil {
 		return nil, err
@@ -235,7 +235,7 @@ func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (
 	if err := forgetSum(g.path, end); err != nil {
 		return nil, err
 	}
-	unsynced, err := hasFlag(g.path, unsyncedName)
+	unsynced, err := disk.HasFlag(g.path, unsyncedName)
 	if err != nil {
 		return nil, err
 	}
@@ -243,20 +243,20 @@ func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (
 		log.Warn("appendfsync has no effect on a log of the engine boltdb: every write is synced")
 		o.NoSync = false
 	}
-	g.tail.lazy = o.NoSync
-	entries, err := g.openEngine(info, walOptions{
-		size: o.segmentBytes, salt: info.Salt, spaceWait: g.spaceWait, tail: &g.tail,
-		unsynced: unsynced, clean: end != nil, disposer: g.disposer, log: log,
+	g.tail.Lazy = o.NoSync
+	entries, err := g.openEngine(info, wal.Options{
+		Size: o.SegmentBytes, Salt: info.Salt, SpaceWait: g.spaceWait, Tail: &g.tail,
+		Unsynced: unsynced, Clean: end != nil, Disposer: g.disposer, Log: log,
 	})
 	if err != nil {
 		return nil, err
 	}
 	g.closers = append(g.closers, entries)
-	if g.torn, err = hasFlag(g.path, tornName); err != nil {
+	if g.torn, err = disk.HasFlag(g.path, raftstore.TornName); err != nil {
 		return nil, err
 	}
 	// Not before the log is found intact.
-	if err := setFlag(g.path, unsyncedName, o.NoSync); err != nil {
+	if err := disk.SetFlag(g.path, unsyncedName, o.NoSync); err != nil {
 		return nil, err
 	}
 	last, err := entries.LastIndex()
@@ -266,33 +266,33 @@ func (g *groupFiles) openLog(info groupInfo, o GroupOptions, log *slog.Logger) (
 	return entries, checkEnd(g.path, end, last)
 }
 
-func (g *groupFiles) openEngine(info groupInfo, o walOptions) (engineLog, error) {
+func (g *groupFiles) openEngine(info groupInfo, o wal.Options) (raftstore.Engine, error) {
 	if info.Engine == EngineBolt {
 		path := filepath.Join(g.path, boltLogName)
-		if !o.clean {
-			if err := settleFile(path); err != nil {
+		if !o.Clean {
+			if err := disk.SettleFile(path); err != nil {
 				return nil, err
 			}
 		}
-		if err := noteBadMeta(path, o.log); err != nil {
+		if err := boltlog.NoteBadMeta(path, o.Log); err != nil {
 			return nil, err
 		}
-		return openBoltLog(path, g.spaceWait, o.log)
+		return boltlog.Open(path, g.spaceWait, o.Log)
 	}
-	space, err := spaceOf(g.path)
+	space, err := disk.SpaceOf(g.path)
 	if err != nil {
 		return nil, err
 	}
-	o.size = cmp.Or(o.size, space.segmentSize())
-	switch o.lastSync, err = openLastSync(g.path); {
+	o.Size = cmp.Or(o.Size, space.SegmentSize())
+	switch o.LastSync, err = wal.OpenLastSync(g.path); {
 	case IsDiskFull(err): // the log must open all the same, so that it can be cut
-		o.log.Warn("damage to this log's end would not be noticed after the next crash", "error", err)
+		o.Log.Warn("damage to this log's end would not be noticed after the next crash", "error", err)
 	case err != nil:
 		return nil, err
 	default:
-		g.closers = append(g.closers, o.lastSync)
+		g.closers = append(g.closers, o.LastSync)
 	}
-	return openWAL(filepath.Join(g.path, walName), o)
+	return wal.Open(filepath.Join(g.path, walName), o)
 }
 
 // close closes everything, last opened first, and marks the log's end.
@@ -300,7 +300,7 @@ func (g *groupFiles) close() error {
 	var last uint64
 	var err error
 	if g.guard != nil {
-		g.guard.close(g.spaceWait) // first: a write may still move the log's end
+		g.guard.Close(g.spaceWait) // first: a write may still move the log's end
 	}
 	if g.markEnd {
 		last, err = g.log.LastIndex()
@@ -309,30 +309,10 @@ func (g *groupFiles) close() error {
 		err = errors.Join(err, c.Close())
 	}
 	g.closers = nil
-	if err == nil && g.markEnd && g.guard.failed() == nil {
-		err = errors.Join(setFlag(g.path, unsyncedName, false), markEnd(g.path, last))
+	if err == nil && g.markEnd && g.guard.Failed() == nil {
+		err = errors.Join(disk.SetFlag(g.path, unsyncedName, false), markEnd(g.path, last))
 	}
 	return err
-}
-
-// pathError reports that the contents of a file are damaged.
-type pathError struct {
-	path string
-	err  error
-}
-
-func (e *pathError) Error() string { return e.path + ": " + e.err.Error() }
-
-func (e *pathError) Unwrap() error { return e.err }
-
-func at(path string, err error) error { return &pathError{path, err} }
-
-// damageAt marks err as damage of the file at path, unless it is an operating system error.
-func damageAt(path string, err error) error {
-	if _, ok := errors.AsType[syscall.Errno](err); ok {
-		return err
-	}
-	return at(path, err)
 }
 
 // damage turns an error about a damaged or missing file into a CorruptError. Other errors (no
@@ -342,8 +322,8 @@ func (g *groupFiles) damage(err error) error {
 	if errors.Is(err, ErrNewFormat) {
 		return err
 	}
-	if held, ok := errors.AsType[*pathError](err); ok {
-		return &CorruptError{Path: held.path, Remove: dataDirOf(g.path), Err: held.err}
+	if held, ok := errors.AsType[*disk.DamageError](err); ok {
+		return &CorruptError{Path: held.Path, Remove: dataDirOf(g.path), Err: held.Err}
 	}
 	var missing *fs.PathError
 	if errors.Is(err, fs.ErrNotExist) && errors.As(err, &missing) {
@@ -392,11 +372,11 @@ func encodeDescription(d description) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return seal(body), nil
+	return disk.Seal(body), nil
 }
 
 func decodeDescription(b []byte) (description, error) {
-	body, err := unseal(b)
+	body, err := disk.Unseal(b)
 	if err != nil {
 		return description{}, err
 	}
@@ -430,86 +410,4 @@ func parseSuffrage(s string) (raft.ServerSuffrage, error) {
 		}
 	}
 	return 0, fmt.Errorf("unknown suffrage %q", s)
-}
-
-// reconcile makes the log and the snapshots consistent when a group is opened. It repairs what a
-// crash between two steps of Raft can leave, and returns an error for missing entries.
-//
-// Raft installs a snapshot by writing it, then emptying the log. If the process dies between the
-// two, the log still holds entries that the snapshot replaces; Raft would go on after the snapshot,
-// and the log would refuse the gap for ever. So a log that ends before the snapshot, or that has a
-// different term at the snapshot's index, is emptied here.
-//
-// damaged is the index of the newest snapshot that cannot be read, 0 if none.
-func reconcile(log raft.LogStore, snapshots raft.SnapshotStore, damaged uint64) error {
-	first, last, err := logRange(log)
-	if err != nil {
-		return err
-	}
-	newest, err := newestSnapshot(snapshots)
-	if err != nil {
-		return err
-	}
-	if err := checkContinuity(first, last, newest.Index, damaged); err != nil {
-		return err
-	}
-	if last == 0 {
-		return nil
-	}
-	obsolete, err := replacedBy(log, first, last, newest)
-	if err != nil || !obsolete {
-		return err
-	}
-	if err := log.DeleteRange(first, last); err != nil {
-		return fmt.Errorf("empty the log behind snapshot %s: %w", newest.ID, err)
-	}
-	return nil
-}
-
-var errMissing = errors.New("entries are missing")
-
-func logRange(log raft.LogStore) (first, last uint64, err error) {
-	if first, err = log.FirstIndex(); err != nil {
-		return 0, 0, err
-	}
-	last, err = log.LastIndex()
-	return first, last, err
-}
-
-// newestSnapshot returns the newest snapshot, or the zero value.
-func newestSnapshot(snapshots raft.SnapshotStore) (raft.SnapshotMeta, error) {
-	metas, err := snapshots.List()
-	if err != nil || len(metas) == 0 {
-		return raft.SnapshotMeta{}, err
-	}
-	return *metas[0], nil
-}
-
-// checkContinuity checks that no entry is missing between the snapshot and the log, and that the
-// log covers the entries of a damaged newer snapshot.
-func checkContinuity(first, last, snapshot, damaged uint64) error {
-	if last != 0 && first > snapshot+1 {
-		return fmt.Errorf("%w: the log begins at index %d, but the newest snapshot ends at %d",
-			errMissing, first, snapshot)
-	}
-	if damaged > snapshot && last < damaged {
-		return fmt.Errorf("%w: the snapshot at index %d is damaged, and the log ends at %d",
-			errMissing, damaged, last)
-	}
-	return nil
-}
-
-// replacedBy reports whether a log holds only what the snapshot replaces.
-func replacedBy(log raft.LogStore, first, last uint64, snapshot raft.SnapshotMeta) (bool, error) {
-	switch {
-	case last < snapshot.Index:
-		return true, nil
-	case snapshot.Index < first:
-		return false, nil
-	}
-	var e raft.Log
-	if err := log.GetLog(snapshot.Index, &e); err != nil {
-		return false, fmt.Errorf("read log at %d: %w", snapshot.Index, err)
-	}
-	return e.Term != snapshot.Term, nil
 }

@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
+	"github.com/redoubtdb/redoubt/persistence/wal"
 )
 
 // TestOpenEmptiesLogBehindSnapshot dies between the two steps of installing a
@@ -61,7 +64,8 @@ func TestContinuity(t *testing.T) {
 		{"damage is older", 10, 12, 9, 5, true},
 	}
 	for _, tt := range tests {
-		if err := checkContinuity(tt.first, tt.last, tt.snapshot, tt.damaged); (err == nil) != tt.ok {
+		err := raftstore.CheckContinuity(tt.first, tt.last, tt.snapshot, tt.damaged)
+		if (err == nil) != tt.ok {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 	}
@@ -135,7 +139,7 @@ func TestUnreadableOlderSnapshot(t *testing.T) {
 
 // failingLog is a log of which one entry cannot be read.
 type failingLog struct {
-	engineLog
+	raftstore.Engine
 	err error
 }
 
@@ -144,10 +148,15 @@ func (l failingLog) GetLog(uint64, *raft.Log) error { return l.err }
 // An I/O error while the log is read at its opening is no advice to remove it.
 func TestLogThatCannotBeRead(t *testing.T) {
 	g := &groupFiles{path: "group"}
-	for err, damaged := range map[error]bool{syscall.EIO: false, errEntryDamaged: true} {
-		dir, l := newSmallWAL(t)
+	for err, damaged := range map[error]bool{syscall.EIO: false, raftstore.ErrEntryDamaged: true} {
+		dir := filepath.Join(t.TempDir(), walName)
+		check(t, wal.Create(dir))
+		l, opened := wal.Open(dir, wal.Options{Size: smallSegmentBytes,
+			Log: slog.New(slog.DiscardHandler)})
+		check(t, opened)
 		check(t, l.StoreLogs(entries(1, 3, 1)))
-		_, err := readWhole(newCheckedLog(failingLog{l, err}, 0), func(error) string { return dir })
+		_, err := raftstore.ReadWhole(raftstore.NewCheckedLog(failingLog{l, err}, 0, 0),
+			func(error) string { return dir })
 		if err == nil || errors.Is(g.damage(err), ErrCorrupt) != damaged {
 			t.Errorf("refused with %v", g.damage(err))
 		}

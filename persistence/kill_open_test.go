@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // openedEnv makes the test binary the process that is killed while it opens.
@@ -29,7 +31,7 @@ func TestKilledWhileOpening(t *testing.T) {
 				if err != nil {
 					t.Fatalf("round %d: %v", round, err)
 				}
-				_, last, err := logRange(g.Log)
+				_, last, err := raftstore.LogRange(g.Log)
 				check(t, err)
 				if round == 0 {
 					check(t, g.Log.StoreLogs(entries(1, stored, 1)))

@@ -9,6 +9,8 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // killedEnv makes the test binary the process that is killed.
@@ -34,7 +36,7 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 				if err != nil {
 					t.Fatalf("round %d: %v", round, err)
 				}
-				first, last, err = logRange(g.Log)
+				first, last, err = raftstore.LogRange(g.Log)
 				check(t, err)
 				if last < acked {
 					t.Fatalf("round %d: entry %d was stored, the log ends at %d", round, acked, last)
@@ -83,7 +85,7 @@ func writeUntilKilled(t *testing.T, work string) {
 	check(t, err)
 	g, err := d.OpenGroup("g", GroupOptions{Engine: os.Getenv(killedEnv + "_ENGINE")})
 	check(t, err)
-	first, last, err := logRange(g.Log)
+	first, last, err := raftstore.LogRange(g.Log)
 	check(t, err)
 	first = max(first, 1)
 	for step := 1; ; step++ {

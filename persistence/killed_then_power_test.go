@@ -6,6 +6,9 @@ import (
 	"testing"
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"github.com/redoubtdb/redoubt/persistence/boltlog"
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 	"golang.org/x/sys/unix"
 )
 
@@ -45,7 +48,7 @@ func TestPowerCutAfterAKill(t *testing.T) {
 			again := openTestDir(t, work)
 			g, err = again.OpenGroup("g", o)
 			check(t, err)
-			first, last, err := logRange(g.Log)
+			first, last, err := raftstore.LogRange(g.Log)
 			check(t, err)
 			vote, err := g.Stable.GetUint64([]byte("CurrentTerm"))
 			check(t, err)
@@ -66,12 +69,13 @@ func TestPowerCutAfterAKill(t *testing.T) {
 func writeWithoutSync(t *testing.T, d *Dir, g *GroupStore, engine string) {
 	t.Helper()
 	if engine == EngineBolt {
-		bolt := d.open["g"].log.(*guardedLog).LogStore.(checkedLog).engineLog.(*waitingBolt)
+		bolt := g.Log.(*raftstore.GuardedLog).LogStore.(raftstore.CheckedLog).Engine.(*boltlog.Log)
 		check(t, bolt.Close())
 		path := filepath.Join(d.group("g"), boltLogName)
 		store, err := raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true})
 		check(t, err)
-		unsynced, err := readWhole(newCheckedLog(store, 0), func(error) string { return path })
+		unsynced, err := raftstore.ReadWhole(raftstore.NewCheckedLog(store, 0, 0),
+			func(error) string { return path })
 		check(t, err)
 		check(t, unsynced.StoreLogs(entries(4, 6, 1)))
 		check(t, unsynced.Close())
@@ -80,8 +84,8 @@ func writeWithoutSync(t *testing.T, d *Dir, g *GroupStore, engine string) {
 	}
 	path := filepath.Join(d.group("g"), stableName)
 	values := []byte(`{"CurrentTerm":"AAAAAAAAAAI="}`)
-	check(t, writeSynced(path+tempSuffix, seal(values), dataFileMode))
-	check(t, os.Rename(path+tempSuffix, path)) // and the directory is not synced
+	check(t, disk.WriteSynced(path+disk.TempSuffix, disk.Seal(values), disk.FileMode))
+	check(t, os.Rename(path+disk.TempSuffix, path)) // and the directory is not synced
 }
 
 // The same is true of the node's own files: its name, its groups, its map.
@@ -92,8 +96,8 @@ func TestPowerCutAfterAKillOfASave(t *testing.T) {
 	check(t, d.SaveConfig([]byte("old")))
 	syncAll(t, work)
 	for _, path := range []string{filepath.Join(d.Path(), "identity"), d.config} {
-		check(t, writeSynced(path+tempSuffix, []byte("new"), dataFileMode))
-		check(t, os.Rename(path+tempSuffix, path)) // and the directory is not synced
+		check(t, disk.WriteSynced(path+disk.TempSuffix, []byte("new"), disk.FileMode))
+		check(t, os.Rename(path+disk.TempSuffix, path)) // and the directory is not synced
 	}
 	abandon(t, d)
 
@@ -137,9 +141,9 @@ func TestPowerCutAfterAnUnfinishedTransaction(t *testing.T) {
 	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
 	f, err := os.OpenFile(filepath.Join(d.group("g"), boltLogName), os.O_RDWR, 0)
 	check(t, err)
-	meta, err := readBoltMeta(f)
+	meta, err := boltlog.ReadMeta(f)
 	check(t, err)
-	_, err = f.WriteAt([]byte("a new page"), int64(meta.pages)*int64(meta.pageSize))
+	_, err = f.WriteAt([]byte("a new page"), int64(meta.Pages)*int64(meta.PageSize))
 	check(t, err)
 	check(t, f.Close())
 	check(t, d.Close())

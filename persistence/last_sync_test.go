@@ -3,8 +3,9 @@ package persistence
 import (
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
+
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // loseEndOfLog zeroes the only segment of the group g from an offset on, and returns its path.
@@ -24,13 +25,13 @@ func crashGroup(t *testing.T, work string) string {
 	return copied
 }
 
-func openSmallGroup(t *testing.T, work string, noSync bool) *guardedLog {
+func openSmallGroup(t *testing.T, work string, noSync bool) *raftstore.GuardedLog {
 	t.Helper()
 	d := openTestDir(t, work)
-	g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes, NoSync: noSync})
+	g, err := d.OpenGroup("g", GroupOptions{SegmentBytes: smallSegmentBytes, NoSync: noSync})
 	check(t, err)
 	check(t, d.open["g"].disposer.Close()) // so that no file is deleted while it is copied
-	return g.Log.(*guardedLog)
+	return g.Log.(*raftstore.GuardedLog)
 }
 
 // After a crash the last append is missing. That is damage if it had been synced, in whichever way.
@@ -41,7 +42,7 @@ func TestLostEndOfLog(t *testing.T) {
 			log := openSmallGroup(t, work, way == "in the background")
 			check(t, log.StoreLogs(entries(1, 3, 1)))
 			_, b := onlySegment(t, filepath.Join(groupDir(work), walName))
-			third := int64(scanSegment(b).end)
+			third := endOfSegment(b)
 			check(t, log.StoreUnsynced(entries(4, 5, 1)))
 
 			torn := crashGroup(t, work)
@@ -55,7 +56,7 @@ func TestLostEndOfLog(t *testing.T) {
 			case "deferred":
 				check(t, log.Sync())
 			case "in the background":
-				check(t, log.syncLog())
+				check(t, log.SyncLog())
 			case "at the next start":
 				work = crashGroup(t, work)
 				openSmallGroup(t, work, false)
@@ -92,7 +93,7 @@ func TestOldNotesOfSyncsProveNothing(t *testing.T) {
 		note, err := os.ReadFile(filepath.Join(groupDir(work), lastSyncName))
 		check(t, err)
 		notes = append(notes, note)
-		first, last, err := logRange(log)
+		first, last, err := raftstore.LogRange(log)
 		check(t, err)
 		for _, note := range notes {
 			crashed := crashGroup(t, work)
@@ -100,26 +101,4 @@ func TestOldNotesOfSyncsProveNothing(t *testing.T) {
 			checkLog(t, openSmallGroup(t, crashed, false), first, last)
 		}
 	}
-}
-
-// A sync in the background fails while the next append is written. The kernel reports that once, so
-// a second sync at Close would succeed, and note bytes that the disk does not have.
-func TestNothingIsNotedAfterAFailedSync(t *testing.T) {
-	work := t.TempDir()
-	d := openTestDir(t, work)
-	g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes, NoSync: true})
-	check(t, err)
-	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
-	check(t, g.SyncLog())
-	_, synced := onlySegment(t, filepath.Join(groupDir(work), walName))
-	watchSyncs(d, syscall.EIO)
-	check(t, g.Log.StoreLogs(entries(4, 4, 1)))
-	failure := d.open["g"].tail.sync()
-	check(t, g.Log.StoreLogs(entries(5, 5, 1)))
-	if err := g.Close(); failure == nil || err == nil {
-		t.Fatalf("the sync returns %v, and Close %v", failure, err)
-	}
-	after := crashGroup(t, work)
-	loseEndOfLog(t, after, int64(scanSegment(synced).end))
-	checkLog(t, openSmallGroup(t, after, true), 1, 3)
 }

@@ -1,8 +1,6 @@
 package persistence
 
 import (
-	"errors"
-	"os"
 	"sync"
 	"time"
 )
@@ -50,27 +48,3 @@ func (p *periodicSync) Close() error {
 // entries. After a crash of the machine the last segment may then have holes anywhere, so an intact
 // entry after a hole does not prove damage.
 const unsyncedName = "unsynced"
-
-// settleFile syncs a file that an earlier process wrote and drops it from the page cache, so that
-// it is read from the disk. Syncing alone is not enough: after a failed sync the kernel keeps the
-// unwritten pages cached and marks them clean, and the next sync skips them.
-func settleFile(path string) error {
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	err = syncFile(f)
-	if err == nil {
-		err = dropCached(f, 0)
-	}
-	return errors.Join(err, f.Close())
-}
-
-// syncPath makes what was written to a file durable.
-func syncPath(path string) error {
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	return errors.Join(syncFile(f), f.Close())
-}

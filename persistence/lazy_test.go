@@ -5,11 +5,12 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // With SyncEvery what was stored is on disk soon after, without anybody asking for it.
@@ -85,62 +86,6 @@ func TestBoltIsAlwaysSynced(t *testing.T) {
 	})
 }
 
-// A sync may miss an append that runs beside it, so the next sync must not be skipped.
-func TestAppendDuringASync(t *testing.T) {
-	d := openTestDir(t, t.TempDir())
-	g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes, NoSync: true})
-	check(t, err)
-	defer g.Close()
-	check(t, g.Log.StoreLogs(entries(5, 5, 1))) // in a new segment, to which the syncs must move
-	syncs := watchSyncs(d, nil)
-	syncs.during = func() { check(t, g.Log.StoreLogs(entries(6, 6, 1))) }
-	check(t, g.SyncLog())
-	syncs.during = nil
-	check(t, g.SyncLog())
-	if syncs.count != 2 {
-		t.Errorf("%d syncs, want 2", syncs.count)
-	}
-}
-
-// A sync in the background that fails is the last thing a group does.
-func TestFailedLazySync(t *testing.T) {
-	d := openTestDir(t, t.TempDir())
-	failed := make(chan error, 1)
-	g, err := d.OpenGroup("g",
-		GroupOptions{NoSync: true, SyncEvery: time.Millisecond,
-			OnFailure: func(err error) { failed <- err }})
-	check(t, err)
-	defer g.Close()
-	watchSyncs(d, syscall.EIO)
-	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
-	select {
-	case <-failed:
-	case <-time.After(10 * time.Second):
-		t.Fatal("a sync that failed went unnoticed")
-	}
-	if err := g.Log.StoreLogs(entries(4, 4, 1)); !errors.Is(err, ErrFailed) {
-		t.Errorf("a write after it: %v", err)
-	}
-}
-
-// A sync in the background has failed, and the guard does not know yet. The writer's own sync must
-// not report the write as durable, and no new segment may hide the failure.
-func TestFlushAfterAFailedOne(t *testing.T) {
-	for _, noSync := range []bool{false, true} {
-		d := openTestDir(t, t.TempDir())
-		g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes, NoSync: noSync})
-		check(t, err)
-		watchSyncs(d, syscall.EIO)
-		check(t, storeUnsynced(g.Log, entries(1, 3, 1)))
-		tail := &d.open["g"].tail
-		for i, err := range []error{tail.sync(), tail.sync(), g.Log.DeleteRange(1, 3), g.Close()} {
-			if err == nil {
-				t.Errorf("NoSync %v: call %d succeeds", noSync, i)
-			}
-		}
-	}
-}
-
 // After a crash of the machine the last segment of a log that was not synced has holes. It
 // is cut there. In a log that was synced a hole is damage.
 func TestHolesInUnsyncedLog(t *testing.T) {
@@ -169,12 +114,12 @@ func TestHolesInUnsyncedLog(t *testing.T) {
 			continue
 		}
 		check(t, err)
-		first, last, err := logRange(files.log)
+		first, last, err := raftstore.LogRange(files.log)
 		if err != nil || first != 1 || last < 10 || last >= 200 {
 			t.Errorf("the log is from %d to %d (%v)", first, last, err)
 		}
 		checkLog(t, files.log, first, last)
-		if left, err := hasFlag(crashed, unsyncedName); err != nil || left {
+		if left, err := disk.HasFlag(crashed, unsyncedName); err != nil || left {
 			t.Error("a log that is synced from now on is called unsynced")
 		}
 		check(t, files.close())
@@ -185,14 +130,14 @@ func TestHolesInUnsyncedLog(t *testing.T) {
 func TestDamageIsRefusedAgainWithoutSync(t *testing.T) {
 	work := t.TempDir()
 	d := openTestDir(t, work)
-	g, err := d.OpenGroup("g", GroupOptions{segmentBytes: smallSegmentBytes})
+	g, err := d.OpenGroup("g", GroupOptions{SegmentBytes: smallSegmentBytes})
 	check(t, err)
 	check(t, g.Log.StoreLogs(entries(1, 1, 1)))
 	check(t, g.Log.StoreLogs(entries(2, 2, 1)))
 	abandon(t, d)
 	path, b := onlySegment(t, filepath.Join(groupDir(work), walName))
 	b[segmentHeaderBytes+frameHeaderBytes] ^= 1
-	check(t, os.WriteFile(path, b, dataFileMode))
+	check(t, os.WriteFile(path, b, disk.FileMode))
 	d = openTestDir(t, work)
 	for i := range 2 {
 		if _, err := d.OpenGroup("g", GroupOptions{NoSync: true}); !errors.Is(err, ErrCorrupt) {

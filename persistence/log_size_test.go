@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // The sizes follow whatever happens to a log, and a restart: what they say is never too small, and
 // at most as much too large as two steps of small entries.
 func TestLogSizes(t *testing.T) {
-	forEachGroup(t, GroupOptions{segmentBytes: 1}, func(t *testing.T, reopen func() *GroupStore) {
+	forEachGroup(t, GroupOptions{SegmentBytes: 1}, func(t *testing.T, reopen func() *GroupStore) {
 		g := reopen()
 		dice := rand.New(rand.NewPCG(1, 1))
 		first, sizes := uint64(1), []uint64(nil)
@@ -34,7 +35,7 @@ func TestLogSizes(t *testing.T) {
 					e.Data = make([]byte, 300<<10)
 				}
 				check(t, g.Log.StoreLogs([]*raft.Log{e}))
-				sizes = append(sizes, entrySize(e))
+				sizes = append(sizes, raftstore.EntrySize(e))
 			}
 			checkSizes(t, g.Log.(SizedLog), sizes)
 		}
@@ -43,7 +44,7 @@ func TestLogSizes(t *testing.T) {
 
 func checkSizes(t *testing.T, l SizedLog, sizes []uint64) {
 	t.Helper()
-	const slack = 4 * sizeStep
+	const slack = 4 * raftstore.SizeStep
 	var all uint64
 	for _, size := range sizes {
 		all += size

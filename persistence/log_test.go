@@ -86,14 +86,6 @@ func TestLogTruncation(t *testing.T) {
 	})
 }
 
-func checkTerm(t *testing.T, log raft.LogStore, index, term uint64) {
-	t.Helper()
-	var e raft.Log
-	if err := log.GetLog(index, &e); err != nil || e.Term != term {
-		t.Errorf("entry %d: term %d, %v; want term %d", index, e.Term, err, term)
-	}
-}
-
 // TestLogRefusals has the log refuse what would break it, and go on as if
 // nothing had been asked.
 func TestLogRefusals(t *testing.T) {
@@ -202,33 +194,4 @@ func TestClosedGroupFails(t *testing.T) {
 		}
 		checkLog(t, reopen().Log, 1, 1)
 	})
-}
-
-func TestFirstFailureIsTheLast(t *testing.T) {
-	m := NewMemory()
-	var told []error
-	g, err := m.OpenGroup("g", GroupOptions{OnFailure: func(err error) { told = append(told, err) }})
-	check(t, err)
-	check(t, g.Log.StoreLogs(entries(1, 1, 1)))
-	disk := errors.New("input/output error")
-	m.SetFault(func(what, name string) error {
-		if what == "log" && name == "g" {
-			return disk
-		}
-		return nil
-	})
-	if err := g.Log.StoreLogs(entries(2, 2, 1)); !errors.Is(err, disk) || errors.Is(err, ErrFailed) {
-		t.Errorf("first: %v", err)
-	}
-	m.SetFault(nil)
-	for _, err := range []error{g.Log.StoreLogs(entries(2, 2, 1)), g.Log.DeleteRange(1, 1),
-		g.Stable.SetUint64([]byte("k"), 1)} {
-		if !errors.Is(err, ErrFailed) || !errors.Is(err, disk) {
-			t.Errorf("later: %v", err)
-		}
-	}
-	if len(told) != 1 || !errors.Is(told[0], disk) {
-		t.Errorf("told %v", told)
-	}
-	checkLog(t, g.Log, 1, 1)
 }

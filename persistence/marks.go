@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
 )
 
 // Marks are a few numbers of a group that outlive the process: however it ends, the next process
@@ -25,11 +27,20 @@ type Marks struct {
 	from, to int        // the numbers that were changed since Flush
 }
 
-// markWords is how many numbers there are.
-const markWords = 500
+// MarkWords is how many numbers there are.
+const MarkWords = 500
+
+// NewMarks is for a Storage. It returns Marks that begin as words, which are MarkWords numbers, and
+// a function to call when their group is closed. Flush calls write, and Sync calls sync.
+func NewMarks(
+	words []uint64, kept bool, write func(from int, words []uint64) error, sync func() error,
+) (m *Marks, closeMarks func()) {
+	m = &Marks{words: words, kept: kept, write: write, sync: sync}
+	return m, m.close
+}
 
 // Len returns how many numbers there are.
-func (m *Marks) Len() int { return markWords }
+func (m *Marks) Len() int { return MarkWords }
 
 // Load returns a number, 0 in a new group.
 func (m *Marks) Load(i int) uint64 {
@@ -120,32 +131,32 @@ const bootFile = "/proc/sys/kernel/random/boot_id"
 func createMarks(dir string) error {
 	page := make([]byte, marksSize)
 	binary.NativeEndian.PutUint64(page, marksVersion)
-	return replaceFile(filepath.Join(dir, marksName), page, dataFileMode)
+	return disk.ReplaceFile(filepath.Join(dir, marksName), page, disk.FileMode)
 }
 
 // marksFile is the open file.
 type marksFile struct {
 	*os.File
 	marks     *Marks
-	spaceWait *spaceWait
+	spaceWait *disk.SpaceWait
 	current   atomic.Bool // the file holds the current boot id
 }
 
-func openMarks(dir string, spaceWait *spaceWait) (*marksFile, error) {
+func openMarks(dir string, spaceWait *disk.SpaceWait) (*marksFile, error) {
 	path := filepath.Join(dir, marksName)
 	page, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
 	if len(page) != marksSize {
-		return nil, at(path, fmt.Errorf("%d bytes", len(page)))
+		return nil, disk.Damaged(path, fmt.Errorf("%d bytes", len(page)))
 	}
-	words := make([]uint64, marksHead+markWords)
+	words := make([]uint64, marksHead+MarkWords)
 	for i := range words {
 		words[i] = binary.NativeEndian.Uint64(page[8*i:])
 	}
 	if words[0] != marksVersion {
-		return nil, at(path, fmt.Errorf("version %d", words[0]))
+		return nil, disk.Damaged(path, fmt.Errorf("version %d", words[0]))
 	}
 	file, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
@@ -155,7 +166,7 @@ func openMarks(dir string, spaceWait *spaceWait) (*marksFile, error) {
 	kept := words[1] == thisBoot()
 	f.current.Store(kept)
 	f.marks = &Marks{words: words[marksHead:], kept: kept, write: f.write,
-		sync: func() error { return syncFile(file) }}
+		sync: func() error { return disk.SyncFile(file) }}
 	return f, nil
 }
 
@@ -174,7 +185,7 @@ func (f *marksFile) put(from int, words []uint64) error {
 	for _, w := range words {
 		b = binary.NativeEndian.AppendUint64(b, w)
 	}
-	return f.spaceWait.await(func() error { // copy-on-write file systems need space even here
+	return f.spaceWait.Await(func() error { // copy-on-write file systems need space even here
 		_, err := f.WriteAt(b, int64(8*from))
 		return err
 	})

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
 	"github.com/redoubtdb/redoubt/jepsen/tier"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // ledger is what a writer was told to be stored, at a moment when it stands still.
@@ -168,7 +168,7 @@ func lostIn(t *testing.T, image string, o GroupOptions, want ledger) string {
 	if err != nil {
 		return err.Error()
 	}
-	first, last, err := logRange(g.Log)
+	first, last, err := raftstore.LogRange(g.Log)
 	switch {
 	case err != nil:
 		return err.Error()

@@ -3,7 +3,6 @@ package persistence
 import (
 	"bytes"
 	"encoding/binary"
-	"fmt"
 	"io"
 	"os"
 	"sync"
@@ -100,15 +99,6 @@ func (m *member) add(t *testing.T, n int) {
 	check(t, last.Error())
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within 30 seconds: %s", what)
-		}
-	}
-}
-
 // testMembers runs Raft on two storages: the second member joins when the log it
 // would need is gone, so it is sent a snapshot, first into an empty log, then
 // into one that ends far behind. Both restart in between.
@@ -175,55 +165,4 @@ func TestRaftOnMemoryInVirtualTime(t *testing.T) {
 			t.Error("no virtual time passed")
 		}
 	})
-}
-
-// TestMemoryCrash cuts a member off its storage, which keeps what was stored.
-func TestMemoryCrash(t *testing.T) {
-	m := NewMemory()
-	g, err := m.OpenGroup("g", GroupOptions{})
-	check(t, err)
-	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
-	sink := beginSnapshot(t, g.Snapshots, 2, 1)
-	m.Crash()
-	_, openErr := m.OpenGroup("g", GroupOptions{})
-	_, listErr := g.Snapshots.List()
-	for i, err := range []error{g.Log.StoreLogs(entries(4, 4, 1)),
-		g.Stable.SetUint64([]byte("k"), 1), sink.Close(),
-		m.SaveConfig(nil), m.WriteFile("f", nil), openErr, listErr} {
-		if err == nil {
-			t.Errorf("call %d worked", i)
-		}
-	}
-	m.Reopen()
-	if err := g.Log.StoreLogs(entries(4, 4, 1)); err == nil {
-		t.Error("the old node writes again")
-	}
-	g, err = m.OpenGroup("g", GroupOptions{})
-	check(t, err)
-	checkLog(t, g.Log, 1, 3)
-	if got := ids(t, g.Snapshots); len(got) != 0 {
-		t.Errorf("snapshots %q", got)
-	}
-}
-
-// TestMemoryKeepsCopies changes what was handed over after it was stored.
-func TestMemoryKeepsCopies(t *testing.T) {
-	m := NewMemory()
-	g, err := m.OpenGroup("g", GroupOptions{})
-	check(t, err)
-	b := []byte("before")
-	check(t, g.Log.StoreLog(&raft.Log{Index: 1, Data: b, Extensions: b}))
-	check(t, g.Stable.Set([]byte("k"), b))
-	check(t, m.SaveConfig(b))
-	copy(b, "after!")
-	var e raft.Log
-	check(t, g.Log.GetLog(1, &e))
-	v, err := g.Stable.Get([]byte("k"))
-	check(t, err)
-	config, err := m.LoadConfig()
-	check(t, err)
-	got := fmt.Sprintf("%s %s %s %s", e.Data, e.Extensions, v, config)
-	if got != "before before before before" {
-		t.Error(got)
-	}
 }

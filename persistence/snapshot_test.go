@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
 )
 
 func TestSnapshotRoundTrip(t *testing.T) {
@@ -72,7 +73,7 @@ func TestSnapshotsAreKeptNewestFirst(t *testing.T) {
 func TestReaderOutlivesItsSnapshot(t *testing.T) {
 	forEachGroup(t, GroupOptions{RetainSnapshots: 1}, func(t *testing.T, reopen func() *GroupStore) {
 		g := reopen()
-		data := strings.Repeat("old", disposeBytes) // some pieces
+		data := strings.Repeat("old", disk.DisposeBytes) // some pieces
 		_, r, err := g.Snapshots.Open(addSnapshot(t, g.Snapshots, 1, 1, data))
 		check(t, err)
 		defer r.Close()
@@ -94,7 +95,7 @@ func TestBackupOutlivesItsSnapshot(t *testing.T) {
 			work := t.TempDir()
 			g, err := openTestDir(t, work).OpenGroup("g", GroupOptions{RetainSnapshots: 1})
 			check(t, err)
-			data := strings.Repeat("old", disposeBytes) // some pieces
+			data := strings.Repeat("old", disk.DisposeBytes) // some pieces
 			id := addSnapshot(t, g.Snapshots, 1, 1, data)
 			dump := filepath.Join(groupDir(work), snapshotsName, id, dumpFileName)
 			read := func() ([]byte, error) { return os.ReadFile(filepath.Join(work, "backup")) }

@@ -1,7 +1,6 @@
 package persistence
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -10,13 +9,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // snapshotDir is a group's snapshots, one directory each:
@@ -32,7 +30,7 @@ type snapshotDir struct {
 	check    func(io.Reader) error
 	syncLog  func() error            // nil: every append is synced
 	syncDir  func(path string) error // tests let it fail
-	disposer *disposer
+	disposer *disk.Disposer
 	log      *slog.Logger
 
 	// publishing is held from a snapshot's rename until its name is synced. If the sync fails the
@@ -54,13 +52,13 @@ const (
 
 // openSnapshots opens the directory and verifies snapshots, newest first, until one is intact.
 func openSnapshots(
-	path string, o GroupOptions, d *disposer, log *slog.Logger,
+	path string, o GroupOptions, d *disk.Disposer, log *slog.Logger,
 ) (*snapshotDir, error) {
-	if err := sweep(path); err != nil {
+	if err := disk.Sweep(path); err != nil {
 		return nil, err
 	}
 	s := &snapshotDir{path: path, retain: o.RetainSnapshots, check: o.CheckSnapshot,
-		syncDir: syncDir, disposer: d, log: log,
+		syncDir: disk.SyncDir, disposer: d, log: log,
 		bad: map[string]bool{}, readers: map[string]int{}}
 	metas, err := s.List()
 	if err != nil {
@@ -130,7 +128,7 @@ func (s *snapshotDir) damaged() (newest uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id := range s.bad {
-		_, index, _, _ := parseID(id)
+		_, index, _, _ := raftstore.ParseID(id)
 		newest = max(newest, index)
 	}
 	return newest
@@ -164,11 +162,11 @@ func (s *snapshotDir) List() ([]*raft.SnapshotMeta, error) {
 func (s *snapshotDir) ids() (ids []string, err error) {
 	entries, err := os.ReadDir(s.path)
 	for _, e := range entries {
-		if _, _, _, ok := parseID(e.Name()); ok && !s.rejected(e.Name()) {
+		if _, _, _, ok := raftstore.ParseID(e.Name()); ok && !s.rejected(e.Name()) {
 			ids = append(ids, e.Name())
 		}
 	}
-	slices.SortFunc(ids, compareIDs)
+	slices.SortFunc(ids, raftstore.CompareIDs)
 	return ids, err
 }
 
@@ -200,7 +198,7 @@ func (s *snapshotDir) describe(id string) (description, error) {
 
 // Open opens a snapshot for reading. If the dump is damaged, the last Read returns an error.
 func (s *snapshotDir) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	if _, _, _, ok := parseID(id); !ok {
+	if _, _, _, ok := raftstore.ParseID(id); !ok {
 		return nil, nil, fmt.Errorf("open snapshot %q: %w", id, ErrNoSnapshot)
 	}
 	d, err := s.describe(id)
@@ -216,8 +214,8 @@ func (s *snapshotDir) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error)
 		s.addReaders(id, -1)
 		return nil, nil, fmt.Errorf("open snapshot %s: %w", id, err)
 	}
-	return &d.meta, &dumpReader{f: f, name: f.Name(), left: d.meta.Size, want: d.sum,
-		done: func() { s.addReaders(id, -1) }}, nil
+	return &d.meta, &raftstore.DumpReader{File: f, Name: f.Name(), Left: d.meta.Size, Want: d.sum,
+		Done: func() { s.addReaders(id, -1) }}, nil
 }
 
 // addReaders adjusts the number of open readers of a dump.
@@ -251,7 +249,7 @@ func (s *snapshotDir) keepNewest() error {
 	return err
 }
 
-func (s *snapshotDir) removeAll() error { return s.removeIf(func(string) bool { return true }) }
+func (s *snapshotDir) RemoveAll() error { return s.removeIf(func(string) bool { return true }) }
 
 // removeIf removes the snapshots, intact or damaged, that are obsolete.
 func (s *snapshotDir) removeIf(obsolete func(id string) bool) error {
@@ -260,7 +258,7 @@ func (s *snapshotDir) removeIf(obsolete func(id string) bool) error {
 		return err
 	}
 	for _, e := range entries {
-		if _, _, _, ok := parseID(e.Name()); !ok || !obsolete(e.Name()) {
+		if _, _, _, ok := raftstore.ParseID(e.Name()); !ok || !obsolete(e.Name()) {
 			continue
 		}
 		if err := s.remove(e.Name(), s.disposer); err != nil {
@@ -273,10 +271,10 @@ func (s *snapshotDir) removeIf(obsolete func(id string) bool) error {
 // remove durably hides a snapshot, and then has d delete its files; a nil d does so at once. If the
 // sync fails they stay until the next opening: a crash must not leave a part under the old name.
 // A dump that is being read is unlinked without being truncated, so that its readers can finish.
-func (s *snapshotDir) remove(id string, d *disposer) error {
+func (s *snapshotDir) remove(id string, d *disk.Disposer) error {
 	s.mu.Lock()
 	isRead := s.readers[id] > 0
-	trash, err := hideDir(filepath.Join(s.path, id))
+	trash, err := disk.HideDir(filepath.Join(s.path, id))
 	s.mu.Unlock()
 	if err == nil {
 		err = s.syncDir(s.path)
@@ -287,46 +285,7 @@ func (s *snapshotDir) remove(id string, d *disposer) error {
 	case isRead:
 		return os.RemoveAll(trash)
 	}
-	return d.dispose(trash)
-}
-
-// dumpReader reads a dump and checks it: the last bytes come only when the
-// checksum is right.
-type dumpReader struct {
-	f    io.ReadCloser
-	name string
-	left int64
-	sum  uint32
-	want uint32
-	done func() // called by Close
-}
-
-// Read implements io.Reader.
-func (r *dumpReader) Read(b []byte) (int, error) {
-	if r.left == 0 {
-		return 0, io.EOF
-	}
-	n, err := r.f.Read(b[:min(int64(len(b)), r.left)])
-	r.sum = updateChecksum(r.sum, b[:n])
-	r.left -= int64(n)
-	switch {
-	case err == io.EOF && r.left > 0:
-		return 0, io.ErrUnexpectedEOF
-	case r.left == 0 && r.sum != r.want:
-		return 0, fmt.Errorf("%s: %w", r.name, errSeal)
-	case err == io.EOF:
-		err = nil
-	}
-	return n, err
-}
-
-// Close closes the file.
-func (r *dumpReader) Close() error {
-	err := r.f.Close()
-	if err == nil {
-		r.done()
-	}
-	return err
+	return d.Dispose(trash)
 }
 
 // Create begins a snapshot.
@@ -334,19 +293,19 @@ func (s *snapshotDir) Create(
 	version raft.SnapshotVersion, index, term uint64,
 	configuration raft.Configuration, configurationIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
-	meta, err := newMeta(version, index, term, configuration, configurationIndex)
+	meta, err := raftstore.NewMeta(version, index, term, configuration, configurationIndex)
 	if err != nil {
 		return nil, err
 	}
 	for s.exists(meta.ID) {
-		meta.ID = nextID(meta.ID)
+		meta.ID = raftstore.NextID(meta.ID)
 	}
-	k := &snapshotSink{store: s, meta: meta, path: filepath.Join(s.path, newPrefix+meta.ID)}
-	if err := os.Mkdir(k.path, dataDirMode); err != nil {
+	k := &snapshotSink{store: s, meta: meta, path: filepath.Join(s.path, disk.NewPrefix+meta.ID)}
+	if err := os.Mkdir(k.path, disk.DirMode); err != nil {
 		return nil, fmt.Errorf("create snapshot: %w", err)
 	}
 	k.dump, err = os.OpenFile(filepath.Join(k.path, dumpFileName), os.O_RDWR|os.O_CREATE|os.O_EXCL,
-		dataFileMode)
+		disk.FileMode)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("create snapshot: %w", err), os.RemoveAll(k.path))
 	}
@@ -355,7 +314,7 @@ func (s *snapshotDir) Create(
 
 // exists reports whether an id is taken, by a snapshot or by one being written.
 func (s *snapshotDir) exists(id string) bool {
-	for _, name := range []string{id, newPrefix + id} {
+	for _, name := range []string{id, disk.NewPrefix + id} {
 		if _, err := os.Stat(filepath.Join(s.path, name)); err == nil {
 			return true
 		}
@@ -398,12 +357,12 @@ func (k *snapshotSink) Write(b []byte) (int, error) {
 	k.turns.pause()
 	defer k.turns.resume()
 	n, err := k.dump.Write(b)
-	k.sum = updateChecksum(k.sum, b[:n])
+	k.sum = disk.UpdateChecksum(k.sum, b[:n])
 	k.meta.Size += int64(n)
 	if err == nil && k.meta.Size-k.out >= pushBytes {
-		err = pushOut(k.dump, k.out, k.meta.Size-k.out)
+		err = disk.PushOut(k.dump, k.out, k.meta.Size-k.out)
 		k.out = k.meta.Size
-		_ = dropCached(k.dump, k.out) // a failure only costs memory
+		_ = disk.DropCached(k.dump, k.out) // a failure only costs memory
 		k.keepRoom()
 	}
 	return n, err
@@ -447,7 +406,7 @@ func (k *snapshotSink) finish() error {
 			return err
 		}
 	}
-	if err := syncFile(k.dump); err != nil {
+	if err := disk.SyncFile(k.dump); err != nil {
 		return err
 	}
 	if k.store.check != nil {
@@ -459,7 +418,7 @@ func (k *snapshotSink) finish() error {
 	if err != nil {
 		return err
 	}
-	return writeSynced(filepath.Join(k.path, metaFileName), b, dataFileMode)
+	return disk.WriteSynced(filepath.Join(k.path, metaFileName), b, disk.FileMode)
 }
 
 // uncachedReader reads a file from its start, and drops what it has read from the page cache.
@@ -473,7 +432,7 @@ func (r *uncachedReader) Read(b []byte) (int, error) {
 	n, err := r.f.ReadAt(b, r.read)
 	if r.read += int64(n); r.read-r.dropped >= pushBytes {
 		r.dropped = r.read
-		_ = dropCached(r.f, r.dropped) // a failure only costs memory
+		_ = disk.DropCached(r.f, r.dropped) // a failure only costs memory
 	}
 	return n, err
 }
@@ -486,7 +445,7 @@ func (k *snapshotSink) publish() error {
 			return err
 		}
 	}
-	if err := syncDir(k.path); err != nil {
+	if err := disk.SyncDir(k.path); err != nil {
 		return err
 	}
 	k.store.publishing.Lock()
@@ -502,49 +461,4 @@ func (k *snapshotSink) publish() error {
 		return errors.Join(err, k.store.remove(k.meta.ID, nil))
 	}
 	return nil
-}
-
-// newMeta makes the description of a snapshot about to be written.
-func newMeta(version raft.SnapshotVersion, index, term uint64, configuration raft.Configuration,
-	configurationIndex uint64) (raft.SnapshotMeta, error) {
-	if version != 1 {
-		return raft.SnapshotMeta{}, fmt.Errorf("create snapshot: unknown version %d", version)
-	}
-	return raft.SnapshotMeta{
-		Version:            version,
-		ID:                 fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli()),
-		Index:              index,
-		Term:               term,
-		Configuration:      configuration.Clone(),
-		ConfigurationIndex: configurationIndex,
-	}, nil
-}
-
-// parseID takes a snapshot's id, "term-index-milliseconds", apart.
-func parseID(id string) (term, index, ms uint64, ok bool) {
-	parts := strings.Split(id, "-")
-	if len(parts) != 3 {
-		return 0, 0, 0, false
-	}
-	var n [3]uint64
-	for i, p := range parts {
-		var err error
-		if n[i], err = strconv.ParseUint(p, 10, 64); err != nil {
-			return 0, 0, 0, false
-		}
-	}
-	return n[0], n[1], n[2], true
-}
-
-// nextID returns the id a millisecond later, for when one is taken.
-func nextID(id string) string {
-	term, index, ms, _ := parseID(id)
-	return fmt.Sprintf("%d-%d-%d", term, index, ms+1)
-}
-
-// compareIDs orders snapshots newest first, as Raft expects them.
-func compareIDs(a, b string) int {
-	termA, indexA, timeA, _ := parseID(a)
-	termB, indexB, timeB, _ := parseID(b)
-	return cmp.Or(cmp.Compare(termB, termA), cmp.Compare(indexB, indexA), cmp.Compare(timeB, timeA))
 }

@@ -13,6 +13,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/redoubtdb/redoubt/persistence/boltlog"
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // Room is asked for every entry that is made: it must not wait for a group that is being
@@ -66,7 +69,7 @@ func waits(t *testing.T, d *Dir, outcome chan error) bool {
 			check(t, err)
 			return false
 		case <-time.After(time.Millisecond):
-			if d.open["g"].spaceWait.waiting.Load() > 0 {
+			if d.open["g"].spaceWait.Waiting.Load() > 0 {
 				return true
 			}
 		}
@@ -96,7 +99,7 @@ func TestFullDiskIsWaitedFor(t *testing.T) {
 			g, err := d.OpenGroup("g", GroupOptions{})
 			check(t, err)
 			defer g.Close()
-			if first, got, err := logRange(g.Log); err != nil || first != 1 || got != last+1 {
+			if first, got, err := raftstore.LogRange(g.Log); err != nil || first != 1 || got != last+1 {
 				t.Fatalf("the log is from %d to %d, not to %d (%v)", first, got, last+1, err)
 			}
 			for i := uint64(4); i <= last+1; i++ {
@@ -128,7 +131,7 @@ func TestBoltGivesSpaceBack(t *testing.T) {
 				check(t, err)
 			}
 			if crash { // right after bolt's commit
-				bolt := g.Log.(*guardedLog).LogStore.(checkedLog).engineLog.(*waitingBolt)
+				bolt := g.Log.(*raftstore.GuardedLog).LogStore.(raftstore.CheckedLog).Engine.(*boltlog.Log)
 				check(t, bolt.BoltStore.DeleteRange(1, first-1))
 				reopen()
 			} else {
@@ -137,7 +140,7 @@ func TestBoltGivesSpaceBack(t *testing.T) {
 			eventuallyRoom(t, d)
 			check(t, g.Log.StoreLog(largeEntry(last+1)))
 			reopen()
-			if from, to, err := logRange(g.Log); err != nil || from != first || to != last+1 {
+			if from, to, err := raftstore.LogRange(g.Log); err != nil || from != first || to != last+1 {
 				t.Errorf("the log is from %d to %d (%v)", from, to, err)
 			}
 			check(t, g.Close())
@@ -195,7 +198,7 @@ func TestCloseOnAFullDisk(t *testing.T) {
 // fillSegment stores a first entry that fills its segment.
 func fillSegment(t *testing.T, g *GroupStore) {
 	t.Helper()
-	check(t, g.Log.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, minSegmentBytes)}))
+	check(t, g.Log.StoreLog(&raft.Log{Index: 1, Term: 1, Data: make([]byte, disk.MinSegmentBytes)}))
 }
 
 // A write waits for the space of the next segment. Closing the group then makes that write fail,
@@ -206,10 +209,10 @@ func TestCloseWhileASegmentWaitsForSpace(t *testing.T) {
 	g, err := d.OpenGroup("g", GroupOptions{Engine: EngineWAL,
 		OnFailure: func(err error) { t.Errorf("failed: %v", err) }})
 	check(t, err)
-	space, err := spaceOf(work)
+	space, err := disk.SpaceOf(work)
 	check(t, err)
 	ballast := filepath.Join(work, "ballast")
-	check(t, os.WriteFile(ballast, make([]byte, space.free-minSegmentBytes/2), 0o600))
+	check(t, os.WriteFile(ballast, make([]byte, space.Free-disk.MinSegmentBytes/2), 0o600))
 	fillSegment(t, g)
 	outcome := make(chan error, 1)
 	go func() { outcome <- g.Log.StoreLogs(entries(2, 2, 1)) }()
@@ -258,12 +261,12 @@ func TestSnapshotKeepsItsRoom(t *testing.T) {
 		defer g.Close()
 		sink := beginSnapshot(t, g.Snapshots, 1, 1)
 		sink.(SizedSink).Expect(estimate)
-		s, err := spaceOf(work)
+		s, err := disk.SpaceOf(work)
 		check(t, err)
-		if s.free < MinReserveBytes {
-			t.Fatalf("an estimate of %d bytes leaves the log %d", estimate, s.free)
+		if s.Free < MinReserveBytes {
+			t.Fatalf("an estimate of %d bytes leaves the log %d", estimate, s.Free)
 		}
-		ballast := make([]byte, s.free-MinReserveBytes)
+		ballast := make([]byte, s.Free-MinReserveBytes)
 		check(t, os.WriteFile(filepath.Join(work, "ballast"), ballast, 0o600))
 		_, err = sink.Write(make([]byte, size))
 		check(t, errors.Join(err, sink.Close()))
@@ -328,12 +331,12 @@ func TestMarksOnAFullDisk(t *testing.T) {
 		t.Skip(err)
 	}
 	defer full.Close()
-	r := newSpaceWait("marks", nil, slog.New(slog.DiscardHandler))
-	r.armed.Store(true)
+	r := disk.NewSpaceWait("marks", nil, slog.New(slog.DiscardHandler))
+	r.Armed.Store(true)
 	f := &marksFile{File: full, spaceWait: r}
 	outcome := make(chan error, 1)
 	go func() { outcome <- f.put(0, []uint64{1}) }()
-	for r.waiting.Load() == 0 {
+	for r.Waiting.Load() == 0 {
 		select {
 		case err := <-outcome:
 			t.Fatalf("no space, and nobody waits for it: %v", err)
@@ -381,10 +384,10 @@ func TestLogIsEmptiedOnAFullDisk(t *testing.T) {
 	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
 	addSnapshot(t, g.Snapshots, 9, 1, "keys")
 	check(t, g.Close())
-	space, err := spaceOf(work)
+	space, err := disk.SpaceOf(work)
 	check(t, err)
 	ballast := filepath.Join(work, "ballast")
-	check(t, os.WriteFile(ballast, make([]byte, space.free-minSegmentBytes/2), 0o600))
+	check(t, os.WriteFile(ballast, make([]byte, space.Free-disk.MinSegmentBytes/2), 0o600))
 	if _, err := d.OpenGroup("g", o); !IsDiskFull(err) {
 		t.Fatalf("opened, or refused with %v", err)
 	}
@@ -407,10 +410,10 @@ func TestUnfinishedSnapshotFillsADisk(t *testing.T) {
 				check(t, err)
 				groups[name] = g
 			}
-			space, err := spaceOf(work)
+			space, err := disk.SpaceOf(work)
 			check(t, err)
 			sink := beginSnapshot(t, groups["g"].Snapshots, 1, 1)
-			_, err = sink.Write(make([]byte, space.free-minSegmentBytes/2))
+			_, err = sink.Write(make([]byte, space.Free-disk.MinSegmentBytes/2))
 			check(t, err)
 			fillSegment(t, groups[waiting])
 			outcome := make(chan error, 1)
@@ -431,44 +434,9 @@ func TestUnfinishedSnapshotFillsADisk(t *testing.T) {
 // eventuallyRoom waits until the directory has noticed that there is space.
 func eventuallyRoom(t *testing.T, d *Dir) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); d.Room() < 0; time.Sleep(spaceAge) {
+	for end := time.Now().Add(10 * time.Second); d.Room() < 0; time.Sleep(disk.SpaceAge) {
 		if time.Now().After(end) {
 			t.Fatal("a disk with space counts as full")
-		}
-	}
-}
-
-// TestReserve: the reserve is a part of a small disk, and small on a large one.
-func TestReserve(t *testing.T) {
-	const mib = 1 << 20
-	for _, c := range []struct {
-		total            int64
-		segment, reserve int64
-	}{
-		{24 * mib, mib, 3*mib + 24*mib/16},
-		{64 * mib, 2 * mib, 3*2*mib + 4*mib},
-		{1 << 40, segmentBytes, 3*segmentBytes + 4*mib},
-	} {
-		d := diskSpace{total: c.total}
-		if got := int64(d.segmentSize()); got != c.segment {
-			t.Errorf("disk of %d: segments of %d", c.total, got)
-		}
-		if got := d.reserve(2); got != c.reserve {
-			t.Errorf("disk of %d: reserve of %d", c.total, got)
-		}
-	}
-}
-
-// An answer is older than spaceAge only where nobody can fill the disk meanwhile.
-func TestAnswersAboutSpaceAge(t *testing.T) {
-	for _, c := range []struct {
-		free int64
-		want time.Duration
-	}{
-		{0, spaceAge}, {512 << 20, spaceAge}, {8 << 30, 250 * time.Millisecond}, {1 << 40, maxSpaceAge},
-	} {
-		if got := (diskSpace{free: c.free}).goodFor(); got != c.want {
-			t.Errorf("%d bytes free: %v, want %v", c.free, got, c.want)
 		}
 	}
 }
@@ -494,7 +462,7 @@ func TestFileIsReplacedWithoutAFreeByte(t *testing.T) {
 // it must not wait for the append.
 func TestLogIsCutWhileAnAppendWaits(t *testing.T) {
 	for name, store := range map[string]func(raft.LogStore, []*raft.Log) error{
-		"synced": raft.LogStore.StoreLogs, "unsynced": storeUnsynced,
+		"synced": raft.LogStore.StoreLogs, "unsynced": raftstore.StoreUnsynced,
 	} {
 		for _, size := range []int{10, 1 << 10, 20 << 10} { // up to two segments in an append
 			t.Run(fmt.Sprint(name, size), func(t *testing.T) {
@@ -515,7 +483,7 @@ func TestLogIsCutWhileAnAppendWaits(t *testing.T) {
 				go func() { outcome <- g.Log.DeleteRange(1, last-1) }()
 				eventually(t, "the cut and the append end", func() bool { return len(outcome) == 2 })
 				check(t, errors.Join(<-outcome, <-outcome))
-				if from, to, err := logRange(g.Log); from != last || to != last+100 {
+				if from, to, err := raftstore.LogRange(g.Log); from != last || to != last+100 {
 					t.Errorf("the log is from %d to %d after a cut at %d (%v)", from, to, last, err)
 				}
 			})

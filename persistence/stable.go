@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"os"
 	"sync"
 
 	"github.com/hashicorp/raft"
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // stableStore keeps what a member must never forget, its term and its vote, in a
@@ -18,7 +19,7 @@ import (
 // checksums (bolt) reads a flipped bit in a key as "not found".
 type stableStore struct {
 	path      string
-	spaceWait *spaceWait
+	spaceWait *disk.SpaceWait
 
 	mu     sync.Mutex // guards values, and orders the writing of the file
 	values map[string][]byte
@@ -33,18 +34,18 @@ func createStable(path string) error {
 	return s.save(map[string][]byte{})
 }
 
-func openStable(path string, spaceWait *spaceWait) (*stableStore, error) {
+func openStable(path string, spaceWait *disk.SpaceWait) (*stableStore, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
 	s := &stableStore{path: path, spaceWait: spaceWait}
-	body, err := unseal(b)
+	body, err := disk.Unseal(b)
 	if err == nil {
 		err = json.Unmarshal(body, &s.values)
 	}
 	if err != nil {
-		return nil, at(path, err)
+		return nil, disk.Damaged(path, err)
 	}
 	return s, nil
 }
@@ -86,8 +87,8 @@ func (s *stableStore) save(values map[string][]byte) error {
 		return err
 	}
 	unchanged := s.values != nil && maps.EqualFunc(values, s.values, bytes.Equal) // nil: no file yet
-	return s.spaceWait.await(func() error {
-		err := replaceFile(s.path, seal(body), dataFileMode)
+	return s.spaceWait.Await(func() error {
+		err := disk.ReplaceFile(s.path, disk.Seal(body), disk.FileMode)
 		if unchanged && IsDiskFull(err) {
 			return nil
 		}
@@ -120,13 +121,5 @@ func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return parseUint64(key, b)
-}
-
-// parseUint64 reads a number as SetUint64 stores it.
-func parseUint64(key, b []byte) (uint64, error) {
-	if len(b) != 8 {
-		return 0, fmt.Errorf("stable store: %s is not a number", key)
-	}
-	return binary.BigEndian.Uint64(b), nil
+	return raftstore.ParseUint64(key, b)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // Storage is one node's storage.
@@ -69,18 +70,27 @@ type GroupOptions struct {
 	// being closed are not reported.
 	OnFailure func(err error)
 
-	segmentBytes int           // set by tests; 0: derived from the size of the disk
-	waiting      *atomic.Int32 // counts the writes that wait for space; may be nil
+	// SegmentBytes is the size of a segment of EngineWAL, for tests. If it is 0, it is derived from
+	// the size of the disk.
+	SegmentBytes int
+
+	waiting *atomic.Int32 // counts the writes that wait for space; may be nil
 }
 
 // DefaultRetainSnapshots is how many snapshots are kept where the options do
 // not say.
 const DefaultRetainSnapshots = 2
 
-// MaxEntryBytes is the largest Raft entry (its Data and Extensions) that the log
-// takes. A larger one is refused with ErrEntryTooLarge, which is no failure of
-// the disk.
-const MaxEntryBytes = 63 << 20
+// MaxEntryBytes is the largest Raft entry (its Data and Extensions) that the log takes.
+const MaxEntryBytes = raftstore.MaxEntryBytes
+
+// What a GroupStore's log implements besides raft.LogStore.
+type (
+	// DeferringLog is a log whose entries can be stored before they are durable.
+	DeferringLog = raftstore.DeferringLog
+	// SizedLog is a log that knows the size of its entries.
+	SizedLog = raftstore.SizedLog
+)
 
 // GroupStore is the open storage of one group. Log implements
 // raft.MonotonicLogStore and wants entries without gaps.
@@ -103,8 +113,8 @@ type GroupStore struct {
 	ClearTorn func() error
 }
 
-// withDefaults fills in what is not set and checks the rest.
-func (o GroupOptions) withDefaults() (GroupOptions, error) {
+// WithDefaults fills in what is not set and checks the rest.
+func (o GroupOptions) WithDefaults() (GroupOptions, error) {
 	if o.Engine == "" {
 		o.Engine = EngineWAL
 	}
@@ -121,18 +131,18 @@ func (o GroupOptions) withDefaults() (GroupOptions, error) {
 // term and vote, stays. A crash in between leaves snapshots without a log, never the
 // reverse.
 func (s *GroupStore) Reset() error {
-	first, last, err := logRange(s.Log)
+	first, last, err := raftstore.LogRange(s.Log)
 	if err == nil && last != 0 {
 		err = s.Log.DeleteRange(first, last)
 	}
 	if err != nil {
 		return fmt.Errorf("empty the log: %w", err)
 	}
-	r, ok := s.Snapshots.(interface{ removeAll() error })
+	r, ok := s.Snapshots.(interface{ RemoveAll() error })
 	if !ok {
 		return fmt.Errorf("remove snapshots: %w", errors.ErrUnsupported)
 	}
-	if err := r.removeAll(); err != nil {
+	if err := r.RemoveAll(); err != nil {
 		return fmt.Errorf("remove snapshots: %w", err)
 	}
 	return nil

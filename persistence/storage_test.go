@@ -1,18 +1,13 @@
 package persistence
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/hashicorp/raft"
 )
 
 // backend is a Storage that can be stopped and started again.
@@ -163,100 +158,6 @@ func TestUnknownEngine(t *testing.T) {
 			t.Errorf("%s: %v", b.name, err)
 		}
 	}
-}
-
-// check fails the test on an error.
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func entry(index, term uint64, data string) *raft.Log {
-	return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: []byte(data)}
-}
-
-// entries makes those from first to last.
-func entries(first, last, term uint64) []*raft.Log {
-	var all []*raft.Log
-	for i := first; i <= last; i++ {
-		all = append(all, entry(i, term, fmt.Sprintf("entry %d of term %d", i, term)))
-	}
-	return all
-}
-
-// checkLog checks a log's bounds, and that every entry can be read.
-func checkLog(t *testing.T, log raft.LogStore, first, last uint64) {
-	t.Helper()
-	gotFirst, gotLast, err := logRange(log)
-	if err != nil || gotFirst != first || gotLast != last {
-		t.Fatalf("log from %d to %d (%v), want %d to %d", gotFirst, gotLast, err, first, last)
-	}
-	if err := log.GetLog(0, new(raft.Log)); err != raft.ErrLogNotFound {
-		t.Errorf("entry 0: %v", err)
-	}
-	if last == 0 {
-		return
-	}
-	for i := first; i <= last; i++ {
-		var e raft.Log
-		if err := log.GetLog(i, &e); err != nil || e.Index != i {
-			t.Fatalf("entry %d: %v, index %d", i, err, e.Index)
-		}
-	}
-	for _, i := range []uint64{first - 1, last + 1} {
-		if err := log.GetLog(i, new(raft.Log)); err != raft.ErrLogNotFound {
-			t.Errorf("entry %d beyond the end: %v", i, err)
-		}
-	}
-}
-
-// addSnapshot writes a whole snapshot.
-func addSnapshot(t *testing.T, s raft.SnapshotStore, index, term uint64, data string) string {
-	t.Helper()
-	sink := beginSnapshot(t, s, index, term)
-	_, err := io.Copy(sink, strings.NewReader(data))
-	check(t, err)
-	check(t, sink.Close())
-	return sink.ID()
-}
-
-func beginSnapshot(t *testing.T, s raft.SnapshotStore, index, term uint64) raft.SnapshotSink {
-	t.Helper()
-	sink, err := s.Create(1, index, term, testConfiguration(), index-1, nil)
-	check(t, err)
-	return sink
-}
-
-func testConfiguration() raft.Configuration {
-	return raft.Configuration{Servers: []raft.Server{
-		{Suffrage: raft.Voter, ID: "n1:i1", Address: "n1:i1"},
-		{Suffrage: raft.Nonvoter, ID: "n2:i2", Address: "n2:i2"},
-	}}
-}
-
-// readSnapshot reads a snapshot whole.
-func readSnapshot(s raft.SnapshotStore, id string) (*raft.SnapshotMeta, string, error) {
-	meta, r, err := s.Open(id)
-	if err != nil {
-		return nil, "", err
-	}
-	defer r.Close()
-	var buf bytes.Buffer
-	_, err = buf.ReadFrom(r)
-	return meta, buf.String(), err
-}
-
-func ids(t *testing.T, s raft.SnapshotStore) []string {
-	t.Helper()
-	metas, err := s.List()
-	check(t, err)
-	all := []string{}
-	for _, m := range metas {
-		all = append(all, m.ID)
-	}
-	return all
 }
 
 // groupDir is where openTestDir's storage keeps group g.

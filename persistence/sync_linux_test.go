@@ -1,7 +1,6 @@
 package persistence
 
 import (
-	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -13,7 +12,6 @@ import (
 	"unsafe"
 
 	"github.com/hashicorp/raft"
-	"golang.org/x/sys/unix"
 )
 
 // A disk that stands still holds the goroutine that writes to it, and nothing else: not the one
@@ -58,38 +56,6 @@ func TestStandingDiskHoldsNoProcessor(t *testing.T) {
 	check(t, d.Close())
 }
 
-// Neither other goroutines nor the garbage collector wait for a call of awaitDisk. A lock stands in
-// for the disk: a frozen file system holds up writes, but not syncs.
-func TestAwaitDisk(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	dir := t.TempDir()
-	holder, err := os.Open(dir)
-	check(t, err)
-	check(t, syscall.Flock(int(holder.Fd()), syscall.LOCK_EX))
-	waiter, err := os.Open(dir)
-	check(t, err)
-	raw, err := waiter.SyscallConn()
-	check(t, err)
-	locked := make(chan error, 1)
-	go func() { locked <- awaitDisk(raw, syscall.SYS_FLOCK, syscall.LOCK_EX, 0, 0) }()
-	for range 5 {
-		runtime.GC()
-	}
-	if len(locked) > 0 {
-		t.Fatalf("the call has not waited: %v", <-locked)
-	}
-	check(t, holder.Close())
-	check(t, <-locked)
-
-	if err := awaitDisk(raw, syscall.SYS_FLOCK, 0, 0, 0); !errors.Is(err, syscall.EINVAL) {
-		t.Errorf("a wrong call: %v", err)
-	}
-	check(t, waiter.Close())
-	if err := syncFile(waiter); !errors.Is(err, os.ErrClosed) {
-		t.Errorf("a closed file: %v", err)
-	}
-}
-
 // Neither writing nor checking a snapshot leaves it in the page cache.
 func TestSnapshotIsNotCached(t *testing.T) {
 	const pieces = 32
@@ -127,11 +93,4 @@ func cachedBytes(t *testing.T, mapped []byte) (n int) {
 		n += int(p&1) * os.Getpagesize()
 	}
 	return n
-}
-
-// These are the sizes that virtiofs reports, as in Docker on a Mac.
-func TestBlocksAreNotTransfers(t *testing.T) {
-	if got := blockBytes(&unix.Statfs_t{Bsize: 1 << 20, Frsize: 4096}); got != 4096 {
-		t.Errorf("a block has %d bytes", got)
-	}
 }

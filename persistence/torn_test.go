@@ -4,6 +4,9 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/redoubtdb/redoubt/persistence/boltlog"
+	"github.com/redoubtdb/redoubt/persistence/internal/disk"
 )
 
 // openTorn opens the group g, and fails the test unless its log is torn as wanted.
@@ -24,17 +27,17 @@ func damageLastWrite(t *testing.T, work, engine string) {
 	t.Helper()
 	if engine == EngineWAL {
 		path, b := onlySegment(t, filepath.Join(groupDir(work), walName))
-		b[scanSegment(b).end-1] ^= 1
-		check(t, os.WriteFile(path, b, dataFileMode))
+		b[endOfSegment(b)-1] ^= 1
+		check(t, os.WriteFile(path, b, disk.FileMode))
 		check(t, os.Remove(filepath.Join(groupDir(work), lastSyncName))) // it is never synced
 		return
 	}
 	f, err := os.OpenFile(filepath.Join(groupDir(work), boltLogName), os.O_RDWR, 0)
 	check(t, err)
 	defer f.Close()
-	meta, err := readBoltMeta(f)
+	meta, err := boltlog.ReadMeta(f)
 	check(t, err)
-	_, err = f.WriteAt([]byte{0}, int64(meta.tx%2)*int64(meta.pageSize)+boltHeaderBytes)
+	_, err = f.WriteAt([]byte{0}, int64(meta.Tx%2)*int64(meta.PageSize)+boltlog.HeaderBytes)
 	check(t, err)
 }
 
@@ -43,7 +46,7 @@ func damageLastWrite(t *testing.T, work, engine string) {
 func TestTornLogIsRemembered(t *testing.T) {
 	for _, engine := range []string{EngineWAL, EngineBolt} {
 		t.Run(engine, func(t *testing.T) {
-			work, o := t.TempDir(), GroupOptions{Engine: engine, segmentBytes: smallSegmentBytes}
+			work, o := t.TempDir(), GroupOptions{Engine: engine, SegmentBytes: smallSegmentBytes}
 			g := openTorn(t, work, o, false)
 			check(t, g.Log.StoreLogs(entries(1, 3, 1)))
 			check(t, g.Log.StoreLogs(entries(4, 5, 1)))
@@ -66,7 +69,7 @@ func TestTornLogIsRemembered(t *testing.T) {
 
 // A log that is not synced at each append is expected to lose its end.
 func TestUnsyncedLogIsNeverTorn(t *testing.T) {
-	work, o := t.TempDir(), GroupOptions{NoSync: true, segmentBytes: smallSegmentBytes}
+	work, o := t.TempDir(), GroupOptions{NoSync: true, SegmentBytes: smallSegmentBytes}
 	g := openTorn(t, work, o, false)
 	check(t, g.Log.StoreLogs(entries(1, 3, 1)))
 	check(t, g.Log.StoreLogs(entries(4, 5, 1)))

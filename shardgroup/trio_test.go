@@ -17,6 +17,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
@@ -49,7 +50,7 @@ type trio struct {
 type testMember struct {
 	*Group
 	node   slotmap.NodeID
-	disk   *persistence.Memory
+	disk   *memstore.Memory
 	bus    *bus.Bus
 	failed chan error   // has room for the first
 	skew   atomic.Int64 // ms: how wrong its wall clock is
@@ -162,7 +163,7 @@ func (g *trio) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, erro
 
 func (g *trio) open(name string, founds bool) {
 	g.t.Helper()
-	s := &testMember{node: slotmap.NodeID(name), disk: persistence.NewMemory(),
+	s := &testMember{node: slotmap.NodeID(name), disk: memstore.New(),
 		failed: make(chan error, 1)}
 	g.members = append(g.members, s)
 	g.start(s, g.Map().Group(testGroup).Witness == s.node, founds)

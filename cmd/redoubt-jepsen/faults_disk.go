@@ -127,8 +127,8 @@ func tear(d *disturber, who []int) error {
 }
 
 // tearLog writes the head of an entry, and up to a page of other bytes, behind the last append of a
-// file. A file without entries is left alone. persistence/log_end.go tells the layout: an append
-// ends with a commit, whose first byte is not 0, so nothing of it is overwritten.
+// file. A file without entries is left alone. persistence/wal/log_end.go tells the layout: an
+// append ends with a commit, whose first byte is not 0, so nothing of it is overwritten.
 func (d *disturber) tearLog(path string) (torn bool, err error) {
 	const header, frame, page = 32, 8, 4096
 	b, err := os.ReadFile(path)

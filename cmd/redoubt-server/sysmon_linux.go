@@ -14,7 +14,7 @@ import (
 // long in a system call. Every write to the log wakes it, and it then polls every 20 µs until the
 // node is idle again. That took a fifth of the CPU time of a SET. The node does not need it that
 // soon: sockets never block, and syncs tell the runtime beforehand that they will wait
-// (persistence/sync_linux.go). See DESIGN.md.
+// (persistence/internal/disk). See DESIGN.md.
 //
 // The runtime has no setting for the interval, but Linux has one for how late a thread's sleeps may
 // end: its timer slack. Without privileges a thread can set only its own, and sysmon runs no

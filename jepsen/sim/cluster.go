@@ -23,6 +23,7 @@ import (
 	"github.com/redoubtdb/redoubt/cmd/form"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
@@ -61,7 +62,7 @@ type Cluster struct {
 // host is one machine: its disk outlives its node.
 type host struct {
 	name  string // of the machine on the network: what links are cut by
-	disk  *persistence.Memory
+	disk  *memstore.Memory
 	args  []string
 	node  *node.Node   // nil while it is down
 	spare bool         // the cluster was formed without it
@@ -81,7 +82,7 @@ type host struct {
 	stale atomic.Pointer[staleName]
 	noDNS atomic.Int64 // if not 0, the time after which its lookups fail
 
-	snapshots persistence.SnapshotFaults // of its data members
+	snapshots memstore.SnapshotFaults // of its data members
 }
 
 // addr is where the host's node listens: its name, until the host moves.
@@ -105,7 +106,7 @@ func (h *host) lookUp() string {
 
 // storage is a host's disk as its node sees it.
 type storage struct {
-	*persistence.Memory
+	*memstore.Memory
 	host *host
 }
 
@@ -148,9 +149,9 @@ func (c *Cluster) IP(i int) string { return c.hosts[i].addr() }
 
 // newDisk is an empty disk. Each has its own seed, which decides what a crash leaves of unfinished
 // writes.
-func (c *Cluster) newDisk() *persistence.Memory {
+func (c *Cluster) newDisk() *memstore.Memory {
 	c.seed++
-	disk := persistence.NewMemory()
+	disk := memstore.New()
 	disk.Seed(c.seed)
 	return disk
 }

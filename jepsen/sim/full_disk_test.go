@@ -13,7 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// fill lets a host's disk have no space for some kinds of writes (persistence.Fault), to stores
+// fill lets a host's disk have no space for some kinds of writes (memstore.Fault), to stores
 // whose names begin with a prefix.
 func (c *Cluster) fill(host int, prefix string, kinds ...string) {
 	c.hosts[host].disk.SetFault(func(what, name string) error {

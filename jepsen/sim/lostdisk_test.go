@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/tier"
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -612,7 +612,7 @@ func (c *Cluster) forgetLost(dead slotmap.NodeID) error {
 }
 
 // mount gives a stopped host a former data directory again. Its config file stays.
-func (c *Cluster) mount(t *testing.T, i int, disk *persistence.Memory) {
+func (c *Cluster) mount(t *testing.T, i int, disk *memstore.Memory) {
 	t.Helper()
 	c.hosts[i].disk.Reopen()
 	disk.Reopen()
@@ -660,7 +660,7 @@ func oneGroupWithLogs(t *testing.T, f func(t *testing.T, c *Cluster, logs *logBu
 func TestStartWithoutTheVolumes(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
 		do(t, c, 0, "SET", "a", "1")
-		var volumes []*persistence.Memory
+		var volumes []*memstore.Memory
 		for _, h := range c.hosts {
 			volumes = append(volumes, h.disk)
 		}
@@ -771,7 +771,7 @@ func TestSaveConfigBeforeARejoin(t *testing.T) {
 // acknowledged.
 func TestVolumeIsMountedUnderTheNode(t *testing.T) {
 	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
-		copyIdentity := func(from, to *persistence.Memory) {
+		copyIdentity := func(from, to *memstore.Memory) {
 			from.Reopen()
 			b, err := from.ReadFile("identity.json")
 			if err := errors.Join(err, to.WriteFile("identity.json", b)); err != nil {

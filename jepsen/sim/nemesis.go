@@ -15,6 +15,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -385,7 +386,7 @@ func (n *Nemesis) setDisk(h int, d time.Duration) {
 	delete(n.failing, h)
 	n.c.hosts[h].full.Store(false)
 	n.c.hosts[h].short.Store(false)
-	var fault persistence.Fault
+	var fault memstore.Fault
 	var standsStill func()
 	if d > 0 {
 		fault = func(string, string) error { time.Sleep(d); return nil }

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/client"
 )
 
@@ -155,7 +155,7 @@ func TestStopAnswersWrites(t *testing.T) {
 			}
 			defer conn.Close()
 			const stall = 4 * time.Second
-			slow := []*persistence.Memory{c.hosts[master].disk, c.hosts[(master+1)%3].disk}
+			slow := []*memstore.Memory{c.hosts[master].disk, c.hosts[(master+1)%3].disk}
 			for _, disk := range slow {
 				disk.SetFault(func(string, string) error { time.Sleep(stall); return nil })
 			}

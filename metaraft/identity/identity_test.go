@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -29,13 +30,13 @@ func load(t *testing.T, s persistence.Storage) *Record {
 }
 
 // onlyConfig keeps a storage's config file alone, as a lost data directory does.
-func onlyConfig(t *testing.T, s persistence.Storage) *persistence.Memory {
+func onlyConfig(t *testing.T, s persistence.Storage) *memstore.Memory {
 	t.Helper()
 	b, err := s.LoadConfig()
 	if err != nil {
 		t.Fatal(err)
 	}
-	fresh := persistence.NewMemory()
+	fresh := memstore.New()
 	if err := fresh.SaveConfig(b); err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +79,7 @@ func apply(t *testing.T, m *slotmap.Map, c slotmap.Change) *slotmap.Map {
 }
 
 func TestIdentitySurvivesRestart(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	first := load(t, s)
 	if again := load(t, s); again.Node != first.Node || again.Incarnation != first.Incarnation ||
 		again.Cluster != first.Cluster {
@@ -87,7 +88,7 @@ func TestIdentitySurvivesRestart(t *testing.T) {
 }
 
 func TestLostDataDirectory(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	first := load(t, s)
 	clustered(t, s, first, true)
 	lost := onlyConfig(t, s)
@@ -127,7 +128,7 @@ func TestDirectoryOfAnotherIncarnation(t *testing.T) {
 		"RESET":            (*Identity).CheckWritable,
 	} {
 		for _, alone := range []bool{true, false} { // only the other one is provisional
-			volume := persistence.NewMemory()
+			volume := memstore.New()
 			first := load(t, volume)
 			if !alone {
 				clustered(t, volume, first, true)
@@ -148,7 +149,7 @@ func TestDirectoryOfAnotherIncarnation(t *testing.T) {
 
 // An operator empties the data directory first, and restarts the node afterwards.
 func TestDirectoryIsEmptiedUnderTheNode(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	first := load(t, s)
 	clustered(t, s, first, true)
 	emptied := onlyConfig(t, s)
@@ -161,7 +162,7 @@ func TestDirectoryIsEmptiedUnderTheNode(t *testing.T) {
 }
 
 func TestLostDataDirectoryOfALoneNode(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	first := load(t, s)
 	r := load(t, onlyConfig(t, s))
 	if r.Node != first.Node || r.Incarnation == first.Incarnation || r.Cluster == first.Cluster ||
@@ -173,32 +174,32 @@ func TestLostDataDirectoryOfALoneNode(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	for _, c := range []struct {
 		name, text string
-		damage     func(t *testing.T, s *persistence.Memory)
+		damage     func(t *testing.T, s *memstore.Memory)
 	}{
-		{"an edited config file", "checksum", func(t *testing.T, s *persistence.Memory) {
+		{"an edited config file", "checksum", func(t *testing.T, s *memstore.Memory) {
 			b, _ := s.LoadConfig()
 			_ = s.SaveConfig([]byte(strings.Replace(string(b), `"version":1`, `"version": 1 `, 1)))
 			b, _ = s.LoadConfig()
 			_ = s.SaveConfig([]byte(strings.Replace(string(b), `"cluster":"`, `"cluster":"0`, 1)))
 		}},
 		{"another program's config file", "not a cluster config file",
-			func(t *testing.T, s *persistence.Memory) { _ = s.SaveConfig([]byte("port 7000\n")) }},
+			func(t *testing.T, s *memstore.Memory) { _ = s.SaveConfig([]byte("port 7000\n")) }},
 		{"redis-server's config file", "of redis-server, which may still need it",
-			func(t *testing.T, s *persistence.Memory) {
+			func(t *testing.T, s *memstore.Memory) {
 				_ = s.SaveConfig([]byte("vars currentEpoch 1 lastVoteEpoch 0\n"))
 			}},
-		{"a data directory of another node", "must not share", func(t *testing.T, s *persistence.Memory) {
+		{"a data directory of another node", "must not share", func(t *testing.T, s *memstore.Memory) {
 			_ = saveDiskIdentity(s,
 				&diskIdentity{Node: slotmap.NodeID(strings.Repeat("1", 40)), Incarnation: "2"})
 		}},
 		{"a data directory that was missing at a start", "started without",
-			func(t *testing.T, s *persistence.Memory) { _ = saveConfig(s, load(t, onlyConfig(t, s))) }},
+			func(t *testing.T, s *memstore.Memory) { _ = saveConfig(s, load(t, onlyConfig(t, s))) }},
 		{"a damaged identity in the data directory", "damaged",
-			func(t *testing.T, s *persistence.Memory) {
+			func(t *testing.T, s *memstore.Memory) {
 				_ = s.WriteFile(identityFile, []byte(`{"no`))
 			}},
 	} {
-		s := persistence.NewMemory()
+		s := memstore.New()
 		load(t, s)
 		c.damage(t, s)
 		if r, err := loadRecord(s, quiet); err == nil || !strings.Contains(err.Error(), c.text) {
@@ -210,7 +211,7 @@ func TestRefusals(t *testing.T) {
 // Scripts for redis-server make the file before the first start. Beside data it is a lost one.
 func TestEmptyConfigFile(t *testing.T) {
 	for _, content := range []string{"", "\n"} {
-		s := persistence.NewMemory()
+		s := memstore.New()
 		_ = s.SaveConfig([]byte(content))
 		load(t, s)
 		_ = s.SaveConfig([]byte(content))
@@ -221,20 +222,20 @@ func TestEmptyConfigFile(t *testing.T) {
 }
 
 func TestConfigFileLostButDataThere(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	load(t, s)
 	identity, err := s.ReadFile(identityFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	bare := persistence.NewMemory()
+	bare := memstore.New()
 	_ = bare.WriteFile(identityFile, identity)
 	if _, err := loadRecord(bare, quiet); err == nil || !strings.Contains(err.Error(), "missing") {
 		t.Errorf("a data directory without its config file: %v", err)
 	}
 	// The data directory may have the only copy of its keys, and the advice has to say so.
 	_ = s.SaveConfig([]byte("damaged"))
-	for _, disk := range []*persistence.Memory{bare, s} {
+	for _, disk := range []*memstore.Memory{bare, s} {
 		_, err := loadRecord(disk, quiet)
 		if err == nil || !strings.Contains(err.Error(), "only copy") {
 			t.Errorf("no warning in: %v", err)
@@ -245,7 +246,7 @@ func TestConfigFileLostButDataThere(t *testing.T) {
 // A node that has lost one group's directory removes no other: it may be the last that has them,
 // and what the map says of other members may be old.
 func TestMissingGroupDirectory(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	first := load(t, s)
 	clustered(t, s, first, true)
 	own := "group-" + string(first.Founding)
@@ -273,7 +274,7 @@ func TestMissingGroupDirectory(t *testing.T) {
 }
 
 func TestInterruptedReset(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	first := load(t, s)
 	store, err := s.OpenGroup("group-old", persistence.GroupOptions{})
 	if err != nil {
@@ -297,7 +298,7 @@ func TestInterruptedReset(t *testing.T) {
 // Somebody puts the data back that a node had before it was reset. They do not belong to the node
 // that it is now, which does not remove them.
 func TestDataFromBeforeAReset(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	first := load(t, s)
 	before, err := s.ReadFile(identityFile)
 	if err != nil {
@@ -330,7 +331,7 @@ func TestDataFromBeforeAReset(t *testing.T) {
 // A data directory with groups that does not say whose they are is nobody's: to begin anew
 // beside them would be to forget them.
 func TestGroupsWithoutIdentity(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	load(t, s)
 	orphan := onlyConfig(t, s)
 	store, err := orphan.OpenGroup("group-g", persistence.GroupOptions{})
@@ -348,7 +349,7 @@ func TestGroupsWithoutIdentity(t *testing.T) {
 // identity, and cuts them off at each length: the node is refused with advice, or is who it
 // was. Nothing is removed, and no incarnation begins.
 func TestEveryByteOfIdentity(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	first := load(t, s)
 	clustered(t, s, first, true)
 	name := "group-" + string(first.Founding)
@@ -430,7 +431,7 @@ func (d *unsureDisk) WriteFile(name string, b []byte) error {
 // A reset fails after a write that had its effect. It goes on under the same new name, so
 // that the node can start whenever it dies.
 func TestResetThatIsTriedAgain(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	before := load(t, s)
 	i := New(&unsureDisk{Storage: s}, before)
 	if i.BeginAnew(false, false, nil) == nil {
@@ -451,7 +452,7 @@ func TestResetThatIsTriedAgain(t *testing.T) {
 // again: taken in, and restarted before it has moved, it would never learn that it has another
 // cluster.
 func TestJoiningIsWrittenBeforeItCounts(t *testing.T) {
-	s := &fullDisk{Storage: persistence.NewMemory()}
+	s := &fullDisk{Storage: memstore.New()}
 	i := New(s, load(t, s))
 	s.full = true
 	join := OpenJoin{Joining: "10.0.0.7:17000", JoinCluster: "other"}
@@ -520,7 +521,7 @@ func TestConfigFileWithoutItsCount(t *testing.T) {
 
 // The operator has removed the groups and the identity of a refused copy, but not its count.
 func TestRejoinBesideAnOldCount(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	r := load(t, s)
 	r.Starts = 7
 	clustered(t, s, r, true)
@@ -537,7 +538,7 @@ func TestRejoinBesideAnOldCount(t *testing.T) {
 // A note stops the incarnation that wrote it, and no later one.
 func TestNotes(t *testing.T) {
 	for cause, text := range map[Cause]string{Diverged: "differs", Lost: "aside to rejoin"} {
-		s := persistence.NewMemory()
+		s := memstore.New()
 		i := New(s, load(t, s))
 		if err := i.WriteNote(Note{Cause: cause, Reason: "the reason"}); err != nil {
 			t.Fatal(err)
@@ -557,7 +558,7 @@ func TestNotes(t *testing.T) {
 }
 
 func TestNoteOfTheSecondFormat(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	_ = s.WriteFile("diverged.json", fmt.Appendf(nil,
 		`{"version":1,"incarnation":%q,"group":"g","reason":"why"}`, load(t, s).Incarnation))
 	_, err := Load(s, slotmap.NewestLevel, quiet)
@@ -568,7 +569,7 @@ func TestNoteOfTheSecondFormat(t *testing.T) {
 
 // The config file's version follows the cluster's level, so a build that is too old refuses it.
 func TestLevelOfConfigFile(t *testing.T) {
-	s := persistence.NewMemory()
+	s := memstore.New()
 	r := load(t, s)
 	clustered(t, s, r, false)
 	file := func() string {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
 
@@ -131,7 +132,7 @@ func benchMembers(b *testing.B, o Options) (all []*benchMember) {
 		}
 		b.Cleanup(func() { _ = n.Close() })
 		addrs[s.ID] = n.Addr().String()
-		store, err := persistence.NewMemory().OpenGroup("g", persistence.GroupOptions{})
+		store, err := memstore.New().OpenGroup("g", persistence.GroupOptions{})
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 )
 
 var errRotten = errors.New("the checksum does not match")
@@ -24,7 +25,7 @@ var errRotten = errors.New("the checksum does not match")
 type rotten struct {
 	raft.SnapshotStore
 	raft.LogStore
-	persistence.SnapshotFaults
+	memstore.SnapshotFaults
 	snapshot    atomic.Pointer[string]
 	description atomic.Pointer[string] // of one for which List fails while it is the newest
 	entry       atomic.Uint64

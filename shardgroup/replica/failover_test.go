@@ -12,7 +12,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/stall"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 )
 
 // writer proposes to whoever leads until stopped, and counts what was
@@ -295,7 +295,7 @@ func (g *trio) mischief(rnd *rand.Rand) {
 		disk := a.disk
 		time.AfterFunc(time.Second, func() { disk.SetFault(nil) }) // other things happen meanwhile
 	case 9:
-		a.end((*persistence.Memory).PowerCut)
+		a.end((*memstore.Memory).PowerCut)
 		time.Sleep(time.Duration(rnd.IntN(500)) * time.Millisecond)
 		a.restart()
 	case 10:

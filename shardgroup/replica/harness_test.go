@@ -22,6 +22,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/stall"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 )
@@ -38,7 +39,7 @@ type member struct {
 	options Options
 	retain  func() uint64
 	wrapLog func(raft.LogStore) raft.LogStore // nil: the log as it is
-	disk    *persistence.Memory
+	disk    *memstore.Memory
 	store   *persistence.GroupStore
 	bus     *bus.Bus
 	fsm     *list
@@ -116,7 +117,7 @@ func (g *trio) end() {
 
 // add makes a member that is not started.
 func (g *trio) add(name string) *member {
-	m := &member{t: g.t, name: name, net: g.net, disk: persistence.NewMemory()}
+	m := &member{t: g.t, name: name, net: g.net, disk: memstore.New()}
 	m.options = Options{ID: idOf(name), TrailingEntries: 10, SnapshotEntries: g.snapshotEntries,
 		IsWitness: isWitness, exposed: g.exposed}
 	g.mu.Lock()
@@ -227,10 +228,10 @@ func (m *member) shutdown() {
 }
 
 // crash ends the member at once: disk and network are gone before it is.
-func (m *member) crash() { m.t.Helper(); m.end((*persistence.Memory).Crash) }
+func (m *member) crash() { m.t.Helper(); m.end((*memstore.Memory).Crash) }
 
 // end is crash with a fault of the disk's choice.
-func (m *member) end(disk func(*persistence.Memory)) {
+func (m *member) end(disk func(*memstore.Memory)) {
 	m.t.Helper()
 	m.expectHealthy()
 	disk(m.disk)

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 )
 
 // join starts a member that is in nobody's configuration yet.
@@ -446,7 +447,7 @@ func TestLeaderRemovesItself(t *testing.T) {
 }
 
 func TestBootstrapOnlyOnce(t *testing.T) {
-	disk := persistence.NewMemory()
+	disk := memstore.New()
 	store, err := disk.OpenGroup("g", persistence.GroupOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -492,7 +493,7 @@ func TestFormerVoterComesBack(t *testing.T) {
 			g.mustPut(l, strconv.Itoa(i))
 		}
 		former.shutdown()
-		former.disk = persistence.NewMemory()
+		former.disk = memstore.New()
 		former.restart()
 		g.net.Delay(l.name, former.name, 50*time.Millisecond)
 		if err := l.AddLearner(former.options.ID); err != nil {
@@ -537,7 +538,7 @@ func TestServerThatIsAddedAgainHasNothing(t *testing.T) {
 		id := former.options.ID
 		g.eventually("it has the log", func() bool { return l.Matched(id) == l.LastIndex() })
 		former.crash()
-		former.disk = persistence.NewMemory()
+		former.disk = memstore.New()
 		if err := errors.Join(l.Remove(t.Context(), id), l.AddLearner(id)); err != nil {
 			t.Fatal(err)
 		}
@@ -558,7 +559,7 @@ func TestNewcomerFollowsNoDeposedLeader(t *testing.T) {
 		g.converge()
 		former := g.others(l)[0]
 		former.shutdown()
-		former.disk = persistence.NewMemory()
+		former.disk = memstore.New()
 		former.options.Term = l.Term() + 5
 		g.isolate(g.others(l)[1]) // with the two that are left l would have a majority
 		former.open()

@@ -11,13 +11,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 )
 
 // A member that has heard of a leader and has received nothing founds the group anew, above every
 // term it knows of.
 func TestRecoverWithoutEntries(t *testing.T) {
 	for _, c := range []struct{ own, known, want uint64 }{{5, 3, 5}, {5, 9, 9}, {0, 0, 1}} {
-		disk := persistence.NewMemory()
+		disk := memstore.New()
 		old, fresh := openStore(t, disk, "old"), openStore(t, disk, "fresh")
 		if c.own > 0 {
 			if err := old.Stable.SetUint64(keyTerm(), c.own); err != nil {
@@ -43,7 +44,7 @@ func TestRecoverGivesUpDeadlyEntries(t *testing.T) {
 		"two in a row":   {"a", "die", "die", "b"},
 		"one that halts": {"a", "halt", "b"},
 	} {
-		disk := persistence.NewMemory()
+		disk := memstore.New()
 		old := openStore(t, disk, "old")
 		if err := Bootstrap(old, Configuration{[]Server{{"a:1", true}}}); err != nil {
 			t.Fatal(err)
@@ -77,7 +78,7 @@ func TestRecoverGivesUpDeadlyEntries(t *testing.T) {
 
 // Recover says why it cannot load the old snapshot. The library only says that none was restored.
 func TestRecoverNamesTheFaultOfASnapshot(t *testing.T) {
-	disk := persistence.NewMemory()
+	disk := memstore.New()
 	old, fresh := openStore(t, disk, "old"), openStore(t, disk, "fresh")
 	_, transport := raft.NewInmemTransport("a:1")
 	sink, err := old.Snapshots.Create(1, 5, 1, toRaft(Configuration{[]Server{{"a:1", true}}}), 1,
@@ -122,7 +123,7 @@ func (m mortal) Apply(index, term uint64, data []byte) {
 	m.list.Apply(index, term, data)
 }
 
-func openStore(t *testing.T, disk *persistence.Memory, name string) *persistence.GroupStore {
+func openStore(t *testing.T, disk *memstore.Memory, name string) *persistence.GroupStore {
 	t.Helper()
 	store, err := disk.OpenGroup(name, persistence.GroupOptions{})
 	if err != nil {

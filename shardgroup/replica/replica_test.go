@@ -136,7 +136,7 @@ type fullDisk struct {
 	closed chan struct{}
 }
 
-// fillDisk makes a member's writes of one kind wait: see persistence.Fault.
+// fillDisk makes a member's writes of one kind wait: see memstore.Fault.
 func (m *member) fillDisk(kind string) *fullDisk {
 	d := &fullDisk{closed: make(chan struct{})}
 	m.disk.SetFault(func(what, _ string) error {

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 )
 
 // loss is a case in which two of three members lose the end of their logs.
@@ -196,7 +197,7 @@ func TestCheckRollback(t *testing.T) {
 		{"nothing", 0, 0, 10, 20, wholePrefix, 9, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			g, err := persistence.NewMemory().OpenGroup("g", persistence.GroupOptions{})
+			g, err := memstore.New().OpenGroup("g", persistence.GroupOptions{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
 
@@ -184,7 +185,7 @@ func TestTwoSlowWritesAreNoStall(t *testing.T) {
 // The latest entries are in memory, but not more of them than a few megabytes, and what is read is
 // what the log has, whatever was cut off.
 func TestRecentEntries(t *testing.T) {
-	store, err := persistence.NewMemory().OpenGroup("g", persistence.GroupOptions{})
+	store, err := memstore.New().OpenGroup("g", persistence.GroupOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -545,7 +546,7 @@ func killedWhileStoring(t *testing.T, seed uint64, trusting bool) (acked, kept b
 		answer := make(chan error, 1)
 		go func() { answer <- g.put(leader, "entry") }()
 		<-storing
-		follower.end(func(disk *persistence.Memory) {
+		follower.end(func(disk *memstore.Memory) {
 			disk.Crash()
 			disk.SetFault(nil)
 			close(killed)
@@ -553,7 +554,7 @@ func killedWhileStoring(t *testing.T, seed uint64, trusting bool) (acked, kept b
 		follower.restart()
 		acked = <-answer == nil
 
-		follower.end(func(disk *persistence.Memory) {
+		follower.end(func(disk *memstore.Memory) {
 			disk.PowerCut()
 			disk.ForgetTorn() // or it would wait for the leader, which hides the loss
 		})

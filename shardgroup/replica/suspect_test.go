@@ -4,16 +4,17 @@ import (
 	"testing"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 )
 
 // life is the story of one member's processes, told to suspects.
 type life struct {
 	t    *testing.T
-	disk *persistence.Memory
+	disk *memstore.Memory
 	now  *suspects
 }
 
-func newLife(t *testing.T) *life { return &life{t: t, disk: persistence.NewMemory()} }
+func newLife(t *testing.T) *life { return &life{t: t, disk: memstore.New()} }
 
 // start begins a process; what the last one left is there.
 func (l *life) start(skipped ...Entry) {

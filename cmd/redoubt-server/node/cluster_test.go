@@ -8,6 +8,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -38,7 +39,7 @@ func (d *fullDisk) SaveConfig(b []byte) error {
 
 // A map that could not be written is not taken for written.
 func TestMapIsWrittenWhenThereIsSpace(t *testing.T) {
-	s := &fullDisk{Storage: persistence.NewMemory()}
+	s := &fullDisk{Storage: memstore.New()}
 	r := load(t, s)
 	m := slotmap.NewMap(r.Cluster, slotmap.Node{ID: r.Node, Incarnation: r.Incarnation},
 		slotmap.Group{ID: r.Founding})
@@ -61,7 +62,7 @@ func TestMapIsWrittenWhenThereIsSpace(t *testing.T) {
 // Likewise a node that has founded its group: one that only believes to have written it would found
 // it again.
 func TestFoundingIsWrittenBeforeItCounts(t *testing.T) {
-	s := &fullDisk{Storage: persistence.NewMemory()}
+	s := &fullDisk{Storage: memstore.New()}
 	gs := &groups{identity: identity.New(s, load(t, s)), mu: newLock()}
 	store, err := s.OpenGroup("data", persistence.GroupOptions{})
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -25,7 +25,7 @@ import (
 type crowd struct {
 	t     *testing.T
 	net   *memnet.Net
-	disks map[string]*persistence.Memory
+	disks map[string]*memstore.Memory
 	mu    sync.Mutex // guards log
 	log   bytes.Buffer
 }
@@ -80,7 +80,7 @@ func (c *crowd) set(n *Node, key, value string) error {
 // by snapshot once they are removed; the rest goes on.
 func TestDivergedReplicaRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &crowd{t: t, net: memnet.New(), disks: make(map[string]*persistence.Memory)}
+		c := &crowd{t: t, net: memnet.New(), disks: make(map[string]*memstore.Memory)}
 		defer func() {
 			if t.Failed() {
 				t.Log(c.log.String())
@@ -93,7 +93,7 @@ func TestDivergedReplicaRejoins(t *testing.T) {
 			}
 		}()
 		for _, name := range []string{"a", "b", "c"} {
-			c.disks[name] = persistence.NewMemory()
+			c.disks[name] = memstore.New()
 			n, err := c.start(name)
 			if err != nil {
 				t.Fatal(err)
@@ -152,7 +152,7 @@ func TestDivergedReplicaRejoins(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.disks["c"] = persistence.NewMemory() // the operator removes the directory
+		c.disks["c"] = memstore.New() // the operator removes the directory
 		if err := c.disks["c"].SaveConfig(config); err != nil {
 			t.Fatal(err)
 		}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -18,7 +18,7 @@ func pairAndGuest(t *testing.T) (member, guest *Node) {
 	var nodes [3]*Node
 	for i := range nodes {
 		host := network.Host(machineOf(i))
-		nodes[i] = startOn(t, host, host, persistence.NewMemory(),
+		nodes[i] = startOn(t, host, host, memstore.New(),
 			"--port", "7000", "--requirepass", "secret")
 		t.Cleanup(nodes[i].Kill)
 	}

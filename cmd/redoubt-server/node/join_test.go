@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -31,7 +32,7 @@ func meetUntil(t *testing.T, reached func(*Node) bool) (joiner, other *Node) {
 	network.Delay(machineOf(0), machineOf(1), slowStep/4)
 	start := func(i int) *Node {
 		host := network.Host(machineOf(i))
-		n := startOn(t, host, host, slowOpening{persistence.NewMemory()}, "--port", "7000")
+		n := startOn(t, host, host, slowOpening{memstore.New()}, "--port", "7000")
 		t.Cleanup(n.Kill)
 		return n
 	}
@@ -116,7 +117,7 @@ func loneNodes(t *testing.T) [6]*Node {
 	var nodes [6]*Node
 	for i := range nodes {
 		host := network.Host(machineOf(i))
-		nodes[i] = startOn(t, host, host, slowOpening{persistence.NewMemory()},
+		nodes[i] = startOn(t, host, host, slowOpening{memstore.New()},
 			"--port", strconv.Itoa(7000+i))
 		t.Cleanup(nodes[i].Kill)
 	}
@@ -169,7 +170,7 @@ func TestResetRightAfterAMeeting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := formMachines(t)
 		host := c.network.Host("10.0.0.9")
-		guest := startOn(t, host, host, persistence.NewMemory(), "--port", "7000")
+		guest := startOn(t, host, host, memstore.New(), "--port", "7000")
 		t.Cleanup(guest.Kill)
 		if err := errors.Join(c.nodes[0].membership.Meet(t.Context(), "10.0.0.9", 7000, 0),
 			guest.membership.Reset(t.Context(), true)); err != nil {

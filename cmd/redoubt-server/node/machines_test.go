@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -36,7 +37,7 @@ func formMachines(t *testing.T) *machines {
 		}
 	}
 	for i := range c.nodes {
-		c.disks[i] = persistence.NewMemory()
+		c.disks[i] = memstore.New()
 		c.start(i)
 		must(c.nodes[i].membership.Meet(t.Context(), machineOf(0), 7000, 0))
 		time.Sleep(5 * time.Second)
@@ -128,7 +129,7 @@ func TestWitnessMovesWhileSlotsDo(t *testing.T) {
 func meetMachines(t *testing.T, n int) (c *machines, leader int) {
 	c = &machines{t: t, network: memnet.New()}
 	for i := range n {
-		c.disks[i] = persistence.NewMemory()
+		c.disks[i] = memstore.New()
 		c.start(i)
 		mustMeet(t, c.nodes[i], machineOf(0))
 	}
@@ -204,7 +205,7 @@ func TestResetWhileNobodyCanTakeTheVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, leader := meetMachines(t, 2)
 		free := make(chan struct{})
-		c.disks[1-leader].(*persistence.Memory).SetFault(func(_, _ string) error { <-free; return nil })
+		c.disks[1-leader].(*memstore.Memory).SetFault(func(_, _ string) error { <-free; return nil })
 		if err := c.nodes[leader].membership.Reset(t.Context(), false); !errors.Is(err, ErrVoteNeeded) {
 			t.Errorf("RESET: %v", err)
 		}

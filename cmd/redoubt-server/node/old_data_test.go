@@ -7,13 +7,14 @@ import (
 
 	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 func TestOldDataDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := meetMachines(t, 1)
-		disk := c.disks[0].(*persistence.Memory)
+		disk := c.disks[0].(*memstore.Memory)
 		c.nodes[0].Kill()
 		old := disk.Copy()
 		c.start(0)
@@ -21,7 +22,7 @@ func TestOldDataDirectory(t *testing.T) {
 
 		for _, tc := range []struct {
 			name         string
-			config, data *persistence.Memory
+			config, data *memstore.Memory
 			refused      bool
 		}{
 			{"old data", disk, old, true},

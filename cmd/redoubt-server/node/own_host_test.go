@@ -15,6 +15,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
@@ -67,7 +68,7 @@ func startWithLoopback(t *testing.T, network *memnet.Net, host, port string, arg
 	t.Helper()
 	on := network.Host(host)
 	args = append(args, "--port", port)
-	return startOn(t, on, withLoopback{on, host}, persistence.NewMemory(), args...)
+	return startOn(t, on, withLoopback{on, host}, memstore.New(), args...)
 }
 
 // mustMeet has a node meet the one on port 7000 of a host.
@@ -151,7 +152,7 @@ func TestLoopbackIsNotLearnedByName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts, network := []string{"10.0.0.1", "10.0.0.1", "10.0.0.2"}, memnet.New()
 		disks := []persistence.Storage{
-			persistence.NewMemory(), persistence.NewMemory(), persistence.NewMemory(),
+			memstore.New(), memstore.New(), memstore.New(),
 		}
 		nodes := make([]*Node, len(hosts))
 		start := func(i int) {
@@ -270,7 +271,7 @@ func (n withOuterName) Dial(ctx context.Context, addr string) (net.Conn, error) 
 // one. A restart does not take a node there.
 func TestRestartKeepsTheNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, disk := memnet.New(), persistence.NewMemory()
+		network, disk := memnet.New(), memstore.New()
 		start := func(host string, disk persistence.Storage) *Node {
 			on := network.Host(host)
 			n := startOn(t, on, withOuterName{withLoopback{on, host}}, disk,
@@ -278,7 +279,7 @@ func TestRestartKeepsTheNetwork(t *testing.T) {
 			t.Cleanup(n.Kill)
 			return n
 		}
-		first, second := start("10.0.0.1", persistence.NewMemory()), start("10.0.0.2", disk)
+		first, second := start("10.0.0.1", memstore.New()), start("10.0.0.2", disk)
 		mustMeet(t, second, "10.0.0.1")
 		second.Kill()
 		second = start("10.0.0.2", disk)
@@ -319,7 +320,7 @@ func TestToldAddressIsListenedOn(t *testing.T) {
 			defer first.Kill()
 			on := network.Host("10.0.0.2")
 			peers := withSecondAddress{withLoopback{on, "10.0.0.2"}, "10.0.0.8"}
-			second := startOn(t, on, peers, persistence.NewMemory(), "--port", "7000", "--bind", bind)
+			second := startOn(t, on, peers, memstore.New(), "--port", "7000", "--bind", bind)
 			defer second.Kill()
 			mustMeet(t, second, "10.0.0.1")
 			if known := first.Map().Node(second.Self()); known == nil || known.Host != "10.0.0.2" {
@@ -332,7 +333,7 @@ func TestToldAddressIsListenedOn(t *testing.T) {
 // A member that is started with the bind of the delivered redis.conf says why nobody calls it.
 func TestMemberBoundToLoopbackWarns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, disk := memnet.New(), persistence.NewMemory()
+		network, disk := memnet.New(), memstore.New()
 		far := startWithLoopback(t, network, "10.0.0.2", "7000")
 		defer far.Kill()
 		on := network.Host("10.0.0.1")
@@ -362,7 +363,7 @@ func TestMemberBoundToLoopbackWarns(t *testing.T) {
 // although the metadata leader cannot call it until then.
 func TestAnnouncedAddressIsCorrected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, disk := memnet.New(), persistence.NewMemory()
+		network, disk := memnet.New(), memstore.New()
 		first := startWithLoopback(t, network, "10.0.0.1", "7000")
 		defer first.Kill()
 		second := startWithLoopback(t, network, "10.0.0.2", "7000")
@@ -395,7 +396,7 @@ func TestAnnouncedAddressIsCorrected(t *testing.T) {
 // which one. Clients that are told none stay with the one that they have called.
 func TestLoneNodeDoesNotTellALostAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, disk := memnet.New(), persistence.NewMemory()
+		network, disk := memnet.New(), memstore.New()
 		start := func(host string) *Node {
 			on := network.Host(host)
 			n := startOn(t, on, withLoopback{on, host}, disk, "--port", "7000")
@@ -423,7 +424,7 @@ func TestLoneNodeDoesNotTellALostAddress(t *testing.T) {
 // A node that has never met another one, and so knows no address of its own, gets other directives.
 func TestLoneNodeTellsItsNewDirectives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		host, disk := memnet.New().Host("10.0.0.1"), persistence.NewMemory()
+		host, disk := memnet.New().Host("10.0.0.1"), memstore.New()
 		for _, step := range []struct{ args, told string }{
 			{"--port 7000", ":7000"},
 			{"--port 7001", ":7001"},
@@ -443,7 +444,7 @@ func TestLoneNodeTellsItsNewDirectives(t *testing.T) {
 // A lone node gives its clients no address of a former bind that they cannot call.
 func TestLoneNodeLeavesLoopback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		on, disk := memnet.New().Host("10.0.0.1"), persistence.NewMemory()
+		on, disk := memnet.New().Host("10.0.0.1"), memstore.New()
 		for _, step := range []struct{ bind, told string }{
 			{"127.0.0.1", "127.0.0.1"}, {"*", ""}, {"10.0.0.1", "10.0.0.1"}, {"127.0.0.1 -10.0.0.2", ""},
 		} {
@@ -497,7 +498,7 @@ func TestMeetRightAfterAllHaveMoved(t *testing.T) {
 		network, nodes := memnet.New(), map[string]*Node{}
 		for _, x := range []string{"1", "2"} {
 			host := network.Host("10.0.0." + x)
-			nodes[x] = startOn(t, host, renumbered{host, x, before}, persistence.NewMemory(),
+			nodes[x] = startOn(t, host, renumbered{host, x, before}, memstore.New(),
 				"--port", "7000")
 			defer nodes[x].Kill()
 		}
@@ -555,11 +556,11 @@ func TestRestartKeepsAUsableAddress(t *testing.T) {
 		{"both families", "*", "10.0.0.", 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			network, disk := memnet.New(), persistence.NewMemory()
-			first := startDualStack(t, network, "1", 0, persistence.NewMemory())
+			network, disk := memnet.New(), memstore.New()
+			first := startDualStack(t, network, "1", 0, memstore.New())
 			second := startDualStack(t, network, "2", 0, disk, "--bind", tc.bind)
 			mustMeet(t, second, tc.prefix+"1")
-			mustMeet(t, startDualStack(t, network, "3", 0, persistence.NewMemory()), "fd00::1")
+			mustMeet(t, startDualStack(t, network, "3", 0, memstore.New()), "fd00::1")
 			second.Kill()
 			second = startDualStack(t, network, "2", tc.late, disk, "--bind", tc.bind)
 			time.Sleep(10 * time.Second) // it would have told another address by now
@@ -580,9 +581,9 @@ func TestRestartKeepsTheAddressInASubnet(t *testing.T) {
 		{"fd01::2", "fd02::2", "fd02::2"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			network, disk := memnet.New(), persistence.NewMemory()
-			first := startDualStack(t, network, "1", 0, persistence.NewMemory())
-			mustMeet(t, startDualStack(t, network, "3", 0, persistence.NewMemory()), "fd00::1")
+			network, disk := memnet.New(), memstore.New()
+			first := startDualStack(t, network, "1", 0, memstore.New())
+			mustMeet(t, startDualStack(t, network, "3", 0, memstore.New()), "fd00::1")
 			on := network.Host("10.0.0.2")
 			peers := withRoutes{dualStack{Network: on}, new(atomic.Pointer[[]string])}
 			peers.set(tc.former)
@@ -611,9 +612,9 @@ func TestMeetInTheOtherFamily(t *testing.T) {
 	for _, announced := range []string{"", "10.0.0.3"} {
 		synctest.Test(t, func(t *testing.T) {
 			network := memnet.New()
-			first := startDualStack(t, network, "1", 0, persistence.NewMemory())
-			mustMeet(t, startDualStack(t, network, "2", 0, persistence.NewMemory()), "fd00::1")
-			n := startDualStack(t, network, "3", 0, persistence.NewMemory(),
+			first := startDualStack(t, network, "1", 0, memstore.New())
+			mustMeet(t, startDualStack(t, network, "2", 0, memstore.New()), "fd00::1")
+			n := startDualStack(t, network, "3", 0, memstore.New(),
 				"--bind", "0.0.0.0", "--cluster-announce-ip", announced)
 			mustMeet(t, n, "fd00::1")
 			if known := first.Map().Node(n.Self()); (known != nil) != (announced != "") {
@@ -644,7 +645,7 @@ func TestLostAddressComesBack(t *testing.T) {
 		on := network.Host("10.0.0.2")
 		peers := withRoutes{withLoopback{on, "10.0.0.2"}, new(atomic.Pointer[[]string])}
 		peers.set("10.0.0.2 10.9.0.2")
-		second := startOn(t, on, peers, persistence.NewMemory(), "--port", "7000")
+		second := startOn(t, on, peers, memstore.New(), "--port", "7000")
 		defer second.Kill()
 		mustMeet(t, second, "10.0.0.1")
 		for _, want := range []string{"10.9.0.2", "10.0.0.2", "10.9.0.2", "10.0.0.2"} {
@@ -698,9 +699,9 @@ func TestAddressSettles(t *testing.T) {
 		"renumbered":             {"fd09::2 fd00::2", "restart"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			network, disk := memnet.New(), persistence.NewMemory()
-			first := startDualStack(t, network, "1", 0, persistence.NewMemory())
-			mustMeet(t, startDualStack(t, network, "3", 0, persistence.NewMemory()), "fd00::1")
+			network, disk := memnet.New(), memstore.New()
+			first := startDualStack(t, network, "1", 0, memstore.New())
+			mustMeet(t, startDualStack(t, network, "3", 0, memstore.New()), "fd00::1")
 			on := network.Host("10.0.0.2")
 			peers := withRoutes{dualStack{Network: on}, new(atomic.Pointer[[]string])}
 			peers.set("fd00::2")
@@ -729,7 +730,7 @@ func TestAddressSettles(t *testing.T) {
 // for a lone node, until it has applied its log. It does not stay without an address.
 func TestStartWithTheMapOfALoneNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, disk := memnet.New(), persistence.NewMemory()
+		network, disk := memnet.New(), memstore.New()
 		on := network.Host("10.0.0.1")
 		n := startOn(t, on, withLoopback{on, "10.0.0.1"}, disk, "--port", "7000")
 		peer := startWithLoopback(t, network, "10.0.0.1", "7001")
@@ -777,9 +778,9 @@ func TestPeersAreExpected(t *testing.T) {
 		network := memnet.New()
 		first, second := network.Host("10.0.0.1"), network.Host("10.0.0.2")
 		told := &expecting{Network: first}
-		n := startOn(t, first, told, persistence.NewMemory(), "--port", "7000")
+		n := startOn(t, first, told, memstore.New(), "--port", "7000")
 		defer n.Kill()
-		defer startOn(t, second, second, persistence.NewMemory(), "--port", "7000").Kill()
+		defer startOn(t, second, second, memstore.New(), "--port", "7000").Kill()
 		mustMeet(t, n, "10.0.0.2")
 		if hosts, _ := told.hosts.Load().([]string); !slices.Contains(hosts, "10.0.0.2") {
 			t.Errorf("expected hosts: %q", hosts)

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 )
 
@@ -31,7 +31,7 @@ func (n lateAddress) Listen(addr string) (net.Listener, error) {
 func TestOptionalAddressComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		on := lateAddress{memnet.New().Host("10.0.0.1"), time.Now().Add(5 * time.Second)}
-		n := startListening(t, on.Listen, on, persistence.NewMemory(), "--bind", "-10.0.0.9 -10.0.0.1")
+		n := startListening(t, on.Listen, on, memstore.New(), "--bind", "-10.0.0.9 -10.0.0.1")
 		defer n.Kill()
 		time.Sleep(7 * time.Second) // the address comes, and the node tries it again
 		if !accepts(t, on.Host, "10.0.0.1:16379") {
@@ -72,7 +72,7 @@ func TestNewAddressMustBeBound(t *testing.T) {
 			on := network.Host("10.0.0.2")
 			peers := withRoutes{withLoopback{on, "10.0.0.2"}, new(atomic.Pointer[[]string])}
 			peers.set("10.0.0.2")
-			second := startOn(t, on, peers, persistence.NewMemory(), "--port", "7000", "--bind", bind)
+			second := startOn(t, on, peers, memstore.New(), "--port", "7000", "--bind", bind)
 			defer second.Kill()
 			mustMeet(t, second, "10.0.0.1")
 			peers.set("10.0.0.9")
@@ -88,9 +88,9 @@ func TestNewAddressMustBeBound(t *testing.T) {
 func TestMeetAtSecondLoopback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		on, bind := memnet.New().Host("127.0.0.1"), "127.0.0.1 -::1"
-		first := startOn(t, on, on, persistence.NewMemory(), "--port", "7000", "--bind", bind)
+		first := startOn(t, on, on, memstore.New(), "--port", "7000", "--bind", bind)
 		defer first.Kill()
-		second := startOn(t, on, on, persistence.NewMemory(), "--port", "7001", "--bind", bind)
+		second := startOn(t, on, on, memstore.New(), "--port", "7001", "--bind", bind)
 		defer second.Kill()
 		mustMeet(t, second, "::1")
 		if first.Map().Node(second.Self()) == nil {

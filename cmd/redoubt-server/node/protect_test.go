@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
@@ -106,7 +106,7 @@ func TestNobodyJoinsPastBind(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			network := memnet.New()
 			public := network.Host("203.0.113.1")
-			n := startOn(t, public, public, persistence.NewMemory(),
+			n := startOn(t, public, public, memstore.New(),
 				append([]string{"--port", "7000", "--bind"}, strings.Fields(bind)...)...)
 			defer n.Kill()
 			stranger := startWithLoopback(t, network, "203.0.113.2", "7000")

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -26,7 +26,7 @@ func TestFailedMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		net := memnet.New().Host("a")
-		n, err := Start(Deps{Storage: persistence.NewMemory(), Bus: net, Listen: net.Listen,
+		n, err := Start(Deps{Storage: memstore.New(), Bus: net, Listen: net.Listen,
 			Logger: slog.New(slog.DiscardHandler)}, config.NewLive(cfg))
 		if err != nil {
 			t.Fatal(err)
@@ -67,7 +67,7 @@ func TestRolledBackMember(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				net, disk := memnet.New().Host("a"), persistence.NewMemory()
+				net, disk := memnet.New().Host("a"), memstore.New()
 				deps := Deps{Storage: disk, Bus: net, Listen: net.Listen, Logger: slog.New(slog.DiscardHandler)}
 				n, err := Start(deps, config.NewLive(cfg))
 				if err != nil {

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
@@ -40,7 +40,7 @@ func TestPeerCallsDuringStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	network, disk := memnet.New(), persistence.NewMemory()
+	network, disk := memnet.New(), memstore.New()
 	start := func(call func()) *Node {
 		disk.Reopen()
 		n, err := Start(Deps{

@@ -14,6 +14,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
@@ -102,7 +103,7 @@ func TestCopyFromTheWitnessBeginsAnew(t *testing.T) {
 				return new(shardgroup.SnapshotSource).Part(uint64(r.Offset), open)
 			}
 			b.Handle(methodSnapshot, gs.serveWitness(part))
-			store, err := persistence.NewMemory().OpenGroup("g", persistence.GroupOptions{})
+			store, err := memstore.New().OpenGroup("g", persistence.GroupOptions{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -123,7 +124,7 @@ func (unremovable) RemoveGroup(string) error { return syscall.ENOSPC }
 
 // The store of a closed witness could not be removed. The origin of a TAKEOVER can still read it.
 func TestWitnessThatWasNotRemovedStaysListed(t *testing.T) {
-	disk, key := unremovable{persistence.NewMemory()}, memberKey{"ended", roleWitness, 0}
+	disk, key := unremovable{memstore.New()}, memberKey{"ended", roleWitness, 0}
 	store, err := disk.OpenGroup(key.store(), persistence.GroupOptions{})
 	if err != nil || store.Close() != nil {
 		t.Fatalf("no store: %v", err)

@@ -1,0 +1,2 @@
+// Package boltlog is the log engine boltdb: one file of bbolt. Package persistence opens it.
+package boltlog

@@ -1,0 +1,5 @@
+package boltlog
+
+import "github.com/redoubtdb/redoubt/persistence/internal/storetest"
+
+var check = storetest.Check
