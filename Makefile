@@ -17,7 +17,7 @@
 # make apps ROUNDS=1: applications of go-redis, ioredis, BullMQ and others lose each master, in each way; the tests have a short form.
 # make suite UNITS="unit/type/list unit/scripting": Redis' own test suite, against redis-server and Redoubt; all units take half an hour.
 .PHONY: up down build deps test test-all lint race sim schedules soak soak-tests soak-steps soak-sim soak-stalls soak-real bench suite apps demo proof jepsen mutants
-# Without cgo, writes take less processor time: cmd/redoubt-server/sysmon_linux.go.
+# Without cgo, writes take less processor time: cmd/redoubt-server/tuning/sysmon_linux.go.
 export CGO_ENABLED ?= 0
 # For lint and tests too, or everything is compiled twice.
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath

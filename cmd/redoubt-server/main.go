@@ -13,11 +13,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"sync"
 	"syscall"
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/tuning"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/persistence/collector"
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -121,19 +121,11 @@ func limitFiles(cfg *config.Config, log *slog.Logger) (*config.Config, error) {
 
 // serve runs the node until a signal, SHUTDOWN or a fault ends it.
 func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
-	if cfg.Raft.LogEngine == persistence.EngineWAL { // bolt's syncs need a quick sysmon
-		if err := slowSysmon(); err != nil {
-			log.Info("writes take more processor time than they need: "+
-				"build with CGO_ENABLED=0, and allow prctl", "error", err)
-		}
-	}
+	live := config.NewLive(cfg)
+	tuner := tuning.Start(live, log)
 	signals := newSignals(log)
 	defer signals.close()
-	live := config.NewLive(cfg)
-	gc := newGCPace()
-	defer start(func(stop <-chan struct{}) { gc.run(live, stop) })()
-	long := newLongCommands()
-	defer start(func(stop <-chan struct{}) { paceProcs(long, gc, stop) })()
+	defer tuner.Stop()
 	live.Subscribe(func(_, now *config.Config) { level.Set(levelOf(now.Process.LogLevel)) })
 	source := func() string { return live.Load().Network.BindSource }
 	network := bus.TCPNetwork{Source: source, Names: bus.NewNames()}
@@ -158,7 +150,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	}
 	n, err := node.Start(withFailpoints(node.Deps{
 		Storage: storage, Bus: network, Logger: log, Listen: bus.ListenTCP,
-		AwaitGC: collector.NewWatch().Await, CountLong: long.count, Applying: planted(cfg),
+		AwaitGC: collector.NewWatch().Await, CountLong: tuner.CountLong, Applying: planted(cfg),
 	}, cfg.Network.Port), live)
 	if err != nil {
 		return err
@@ -181,17 +173,6 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	n.Stop(ctx)
 	log.Info("stopped")
 	return err
-}
-
-// start runs f in a goroutine. The function that it returns stops f and waits for it.
-func start(f func(stop <-chan struct{})) (end func()) {
-	stop := make(chan struct{})
-	var running sync.WaitGroup
-	running.Go(func() { f(stop) })
-	return func() {
-		close(stop)
-		running.Wait()
-	}
 }
 
 // printVersionOrHelp handles --version and --help, and reports whether args were one of them.

@@ -11,7 +11,7 @@ import (
 // The cost of an idle group is the number of wake-ups: each takes about 50 µs of processor time,
 // however little it does. Left alone the library wakes all the time: a leader sends each follower
 // its commit index every 20 to 40 ms and a heartbeat every 50 to 100, each at a moment of its own.
-// Here (cmd/redoubt-server/DESIGN.md has the reasons):
+// Here (cmd/redoubt-server/tuning/DESIGN.md has the reasons):
 //
 //   - A leader sends its heartbeats to all followers together, three within the time after which it
 //     would step down for lack of answers, and often enough for the read lease. All leaders do so

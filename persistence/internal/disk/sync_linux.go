@@ -30,8 +30,8 @@ func SyncFile(f *os.File) error {
 
 // awaitDisk makes a system call on a file, and lets other goroutines run from its start. After an
 // ordinary call they may have to wait until the runtime's monitor thread has noticed that it
-// blocks. In a node that takes milliseconds (cmd/redoubt-server/DESIGN.md). No argument may be a
-// pointer.
+// blocks. In a node that takes milliseconds (cmd/redoubt-server/tuning/DESIGN.md). No argument
+// may be a pointer.
 func awaitDisk(file syscall.RawConn, trap, a, b, c uintptr) error {
 	errno := syscall.EINTR
 	closed := file.Control(func(fd uintptr) {

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package main
+package tuning
 
 // slowSysmon is implemented on Linux only.
 func slowSysmon() error { return nil }
