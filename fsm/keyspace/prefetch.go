@@ -1,9 +1,6 @@
 package keyspace
 
 import (
-	"sync/atomic"
-	"unsafe"
-
 	"github.com/redoubtdb/redoubt/fsm/keyspace/dense"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -61,8 +58,7 @@ func (all *Keyspace) Prefetch(database uint32, keys [][]byte) (sum uint64) {
 // readSlot reads the two fields of a slot that need no lock: the mutex, at its start, and the
 // number, near its end. Locking would load the slot too, but only one slot at a time.
 func (p *prefetch) readSlot() uint64 {
-	lock := (*uint32)(unsafe.Pointer(&p.slot.RWMutex))
-	return uint64(atomic.LoadUint32(lock)) + uint64(p.slot.first.slot)
+	return uint64(peekLock(&p.slot.RWMutex)) + uint64(p.slot.first.slot)
 }
 
 // findIndexed finds the records in dictionaries that have an index.

@@ -6,7 +6,6 @@ package collector
 
 import (
 	"context"
-	"runtime/metrics"
 	"sync"
 	"time"
 )
@@ -30,20 +29,8 @@ type counts struct{ cycles, stops uint64 }
 
 // NewWatch begins to watch. A collection that is under way already is not noticed.
 func NewWatch() *Watch {
-	// Reuse the samples: a new histogram for each read would create a lot of garbage.
-	s := []metrics.Sample{
-		{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/sched/pauses/total/gc:seconds"},
-	}
-	return &Watch{read: func() counts { return readCounts(s) }, ended: readCounts(s)}
-}
-
-func readCounts(s []metrics.Sample) counts {
-	metrics.Read(s)
-	c := counts{cycles: s[0].Value.Uint64()}
-	for _, n := range s[1].Value.Float64Histogram().Counts {
-		c.stops += n
-	}
-	return c
+	read := newCounter()
+	return &Watch{read: read, ended: read()}
 }
 
 // Await waits for the end of the collection that is under way, if there is one. After a wait of

@@ -6,7 +6,6 @@ import (
 	"os"
 	"runtime"
 	"syscall"
-	_ "unsafe" // for go:linkname
 
 	"golang.org/x/sys/unix"
 )
@@ -47,25 +46,6 @@ func awaitDisk(file syscall.RawConn, trap, a, b, c uintptr) error {
 	}
 	return nil
 }
-
-// blockingCall is syscall.Syscall6, but tells the runtime that the call will block.
-//
-//go:nosplit
-//go:norace
-func blockingCall(trap, fd, a, b, c uintptr) syscall.Errno {
-	entersyscallblock()
-	_, _, errno := syscall.RawSyscall6(trap, fd, a, b, c, 0, 0)
-	exitsyscall()
-	return errno
-}
-
-// The runtime keeps these two for outside users: go.dev/issue/67401.
-
-//go:linkname entersyscallblock runtime.entersyscallblock
-func entersyscallblock()
-
-//go:linkname exitsyscall runtime.exitsyscall
-func exitsyscall()
 
 // syncRangeWrite is WAIT_BEFORE | WRITE | WAIT_AFTER: sync_file_range(2) writes the range and waits
 // for the write to finish.
