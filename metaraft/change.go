@@ -129,6 +129,9 @@ const emptyEntryWait = 20 * time.Millisecond
 // the commit interval. A client that changes users or libraries waits for all followers, so an
 // empty entry follows such a change at once.
 func (m *Member) proposeChange(ctx context.Context, c slotmap.Change) (index uint64, err error) {
+	if c.Kind.Legacy() && m.Map().Allows(slotmap.LevelThird) {
+		return 0, fmt.Errorf("%w: only release 0.2.0 makes %q", slotmap.ErrBadChange, c.Kind)
+	}
 	if m.deps.Check != nil {
 		if err := m.deps.Check(c); err != nil {
 			return 0, err

@@ -8,12 +8,11 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// What a member can tell of its log without a leader, for a start or a rebuild
-// (slotmap/rebuild.go).
+// What a member can tell of its log without a leader, for a start or a recovery.
 //
 // A restarted member applies nothing before a leader says how much is committed, and the map that
 // its node has saved may be old: it is written a second late, and not at all on a full disk. A
-// rebuild from that map would leave out steps on which groups have long acted. So the member keeps
+// recovery from that map would leave out steps on which groups have long acted. So the member keeps
 // the version of the newest map that it has applied in its store's marks, which are written in
 // place. Committed entries are never replaced, so its log leads to that same map again.
 

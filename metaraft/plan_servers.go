@@ -55,7 +55,7 @@ func (p *planner) majorityWithout(gone replica.Server) bool {
 	return !gone.Voter || 2*alive > voters
 }
 
-// addLearner adds a node that is not in the Raft configuration. After a rebuild this includes
+// addLearner adds a node that is not in the Raft configuration. After a recovery this includes
 // leaving nodes: otherwise the leader could not detect their failure, and they would not learn of
 // their removal.
 func (p *planner) addLearner() bool {

@@ -1,7 +1,6 @@
 package metaraft
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -29,20 +28,6 @@ func TestPlanScenarios(t *testing.T) {
 		s := &planScenario{}
 		datadriven.RunTest(t, path, s.run)
 	})
-}
-
-// A group claims a slot just before the planned removal of its last member is committed.
-func TestLateRemovalSparesClaimedSlots(t *testing.T) {
-	s := &planScenario{}
-	s.build(t, "a group=A voter\nb group=B learner")
-	missed := s.view.Map.Fence + 5
-	s.view.Map = s.view.Map.Rebuilt(s.view.Map, 0, 1)
-	s.change(t, slotmap.SetLeaving("b"))
-	removal := Plan(s.view)[0].Change
-	s.change(t, slotmap.ClaimSlots("B", []slotmap.Range{{Start: 7, End: 7}}, missed))
-	if _, err := s.view.Map.Apply(removal); !errors.Is(err, slotmap.ErrVersion) {
-		t.Errorf("%s: %v", removal.Kind, err)
-	}
 }
 
 // A forgotten node is a former member of a group that is ending, whose last member another group

@@ -36,7 +36,7 @@ func (m *Member) Pending() string {
 		const why = "the metadata group has no leader"
 		if w, ok := m.replica.Awaited(); ok && now != nil {
 			return why + ": " + w.Describe(now.NameOf) + ". Start what is down; " +
-				"if it is gone for good, send CLUSTER REBUILD-METADATA"
+				"if it is gone for good, see CLUSTER RECOVER"
 		}
 		return why
 	}

@@ -31,8 +31,7 @@ import (
 // compares the gate's epoch with Map.OwnedSince. If the gate was shut no later than that, the keys
 // are stale: they are deleted, and only then does the gate open.
 //
-// Where the metadata group was rebuilt the map may not know of some steps: see claims.go.
-// Step 4 may leave the gate shut then (openOrAssumeRelease).
+// A map that release 0.2.0 has rebuilt may not know of some steps: see missed_steps.go.
 //
 // A node that is reset gives up all slots of its group on its own (reset.go): it may not reach the
 // metadata group.
@@ -43,11 +42,7 @@ type gatesPlan struct {
 	conditional uint64           // epoch of the changes with IfEmpty; 0: there are none
 	released    []handover       // released in this log: the map may finish these hand-overs
 	givenUp     []slotmap.Range  // shut by GiveUp: the map has to unassign them
-	// slots that the group has acquired by steps that the map has missed: claims.go
-	claimed []handover
-	// slots that it has released by such steps, and may have to retake
-	underWay []handover
-	busy     pageSet // the pages with a slot for which something is due
+	busy        pageSet          // the pages with a slot for which something is due
 }
 
 // pageSet is a set of the map's pages of slots.
@@ -123,12 +118,8 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 	shut, mine, epoch := gate == fsm.GateNone, m.Owner(slot) == id, m.SlotEpoch(slot)
 	to, leaving := m.Handoff(slot)
 	switch {
-	case !shut && m.Missed(slot, at):
-		// The group has acquired the slot by a step that the map has missed (claims.go).
-		p.claimed = p.addToHandover(p.claimed, slot, id, at)
-	case m.Missed(slot, at) && (mine || machine.SlotLen(slot) > 0):
-		// The group has released the slot by such a step. It keeps the keys, for retake.
-		p.underWay = p.addToHandover(p.underWay, slot, id, at)
+	case m.Missed(slot, at):
+		// Left alone: see missed_steps.go.
 	case shut && at <= m.OwnedSince(slot) && machine.SlotLen(slot) > 0:
 		// Step 5: the slot has changed owner since the gate was shut, so these keys are stale.
 		p.change(slot, fsm.GateChange{Epoch: at, Drop: true})
@@ -147,7 +138,7 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 		// The gate was opened after this hand-over began, so m is stale. Wait for a newer map.
 	case mine && epoch > at:
 		// Step 4; also for a newly assigned slot, or one whose hand-over was cancelled.
-		p.change(slot, openOrAssumeRelease(m, slot))
+		p.change(slot, fsm.GateChange{Gate: fsm.GateOwned, Epoch: epoch})
 	case mine && shut && epoch == at:
 		// Shut with the epoch of its assignment: the group has given the slot up (reset.go). The map
 		// refuses to take it back during a migration.
@@ -178,18 +169,8 @@ func (p *gatesPlan) acquireWithKeys(m *slotmap.Map, slot uint16, shut bool, at u
 		p.change(slot, fsm.GateChange{Epoch: at})
 		return
 	}
-	c := openOrAssumeRelease(m, slot)
-	c.Came = m.CameBy(slot)
-	p.change(slot, c)
-}
-
-// openOrAssumeRelease returns the change for step 4. It opens the gate, unless the group may have
-// released the slot again by an entry that its log has lost.
-func openOrAssumeRelease(m *slotmap.Map, slot uint16) fsm.GateChange {
-	if m.MayHaveMigrated(slot) {
-		return assumeRelease(m.SlotEpoch(slot))
-	}
-	return fsm.GateChange{Gate: fsm.GateOwned, Epoch: m.SlotEpoch(slot)}
+	p.change(slot,
+		fsm.GateChange{Gate: fsm.GateOwned, Epoch: m.SlotEpoch(slot), Came: m.CameBy(slot)})
 }
 
 // change adds a change of one slot's gate. An entry makes all of its IfEmpty changes or none, so a
@@ -220,22 +201,15 @@ func appendChange(changes []fsm.GateChange, slot uint16, c fsm.GateChange) []fsm
 	return append(changes, c)
 }
 
+// release adds a slot to the hand-over with that epoch, which it appends if there is none.
 func (p *gatesPlan) release(slot uint16, to slotmap.GroupID, epoch uint64) {
-	p.released = p.addToHandover(p.released, slot, to, epoch)
-}
-
-// addToHandover adds a slot to the hand-over with that epoch, which it appends if there is none.
-func (p *gatesPlan) addToHandover(
-	steps []handover, slot uint16, to slotmap.GroupID, epoch uint64,
-) []handover {
 	p.busy[slotmap.PageOf(slot)] = true
-	i := slices.IndexFunc(steps, func(h handover) bool { return h.epoch == epoch })
+	i := slices.IndexFunc(p.released, func(h handover) bool { return h.epoch == epoch })
 	if i < 0 {
-		i = len(steps)
-		steps = append(steps, handover{to: to, epoch: epoch})
+		i = len(p.released)
+		p.released = append(p.released, handover{to: to, epoch: epoch})
 	}
-	steps[i].slots = appendSlot(steps[i].slots, slot)
-	return steps
+	p.released[i].slots = appendSlot(p.released[i].slots, slot)
 }
 
 // appendSlot adds a slot that is higher than all others.
@@ -252,9 +226,6 @@ func appendSlot(slots []slotmap.Range, slot uint16) []slotmap.Range {
 func (p *gatesPlan) mapChanges(m *slotmap.Map, id slotmap.GroupID) (changes []slotmap.Change) {
 	for _, h := range p.released {
 		changes = append(changes, slotmap.FinishHandoff(h.slots, h.to, h.epoch))
-	}
-	for _, h := range p.claimed {
-		changes = append(changes, slotmap.ClaimSlots(h.to, h.slots, h.epoch))
 	}
 	if len(p.givenUp) > 0 {
 		changes = append(changes, m.GiveBack(id, p.givenUp))
@@ -279,19 +250,18 @@ func (p *gatesPlan) cancellations(machine gateView) []slotmap.Change {
 }
 
 // gates makes the slots' gates follow the map, and tells the metadata group what has come of it.
-// It returns gatesPlan.underWay.
-func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) (underWay []handover) {
+func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) {
 	g, machine := r.g, r.g.Machine()
 	seen := seeGates(m, machine)
 	pages, some := seen.changed(&r.quiet)
 	if !some || g.gaveUp.Load() {
-		return nil
+		return
 	}
 	plan := planGates(m, g.opt.ID, machine, &pages)
 	var forMap []slotmap.Change
 	if len(plan.changes) > 0 {
 		if g.proposeGates(ctx, plan.changes) != nil {
-			return nil
+			return
 		}
 		forMap = plan.cancellations(machine)
 		seen = seeGates(m, machine)
@@ -309,7 +279,6 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) (underWay []hand
 		}
 	}
 	r.quiet = *seen
-	return plan.underWay
 }
 
 func (g *Group) proposeGates(ctx context.Context, changes []fsm.GateChange) error {

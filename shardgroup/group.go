@@ -122,7 +122,6 @@ type Group struct {
 
 	arrivals   arrivals
 	departures departures
-	follows    atomic.Uint64 // Map.MetaGroup of the map in the latest round of duties
 
 	keepExpired atomic.Bool // see SetActiveExpire
 	superseded  atomic.Bool // see NoteGeneration

@@ -19,9 +19,9 @@ import (
 // entry of its own term, and serves no client before that is applied. Then it does its duties
 // in turn, until its term ends: it advances the group's time (tick), ends the waits of lost clients
 // (waits.go), makes the gates follow the map (gates.go), moves slots (migrate.go), evicts keys
-// (evict.go), corrects a rebuilt map (claims.go), changes the members (members.go), reports itself
-// to the metadata group, looks at the disks (space.go) and compares states (compare.go). A witness
-// that is elected hands over instead (successor.go).
+// (evict.go), changes the members (members.go), reports itself to the metadata group, looks at the
+// disks (space.go) and compares states (compare.go). A witness that is elected hands over instead
+// (successor.go).
 
 const (
 	// dutyInterval is about how often a leader does its duties if no event wakes it.
@@ -150,10 +150,7 @@ type leaderTerm struct {
 	comparing   busy      // compareStates is at work
 	compared    time.Time // when the latest comparison began
 	idlePace    idlePace
-	endingWaits busy      // endLostWaits is at work
-	retaking    busy      // retake is at work
-	unclaimed   time.Time // since when there are missed releases (claims.go); zero: none
-	warned      time.Time // when retake last logged a warning; guarded by retaking
+	endingWaits busy // endLostWaits is at work
 }
 
 // busy admits one worker at a time.
@@ -171,10 +168,9 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	g.checkClock()
 	r.warnIfAhead()
 	if _, held := g.replica.Held(); held {
-		if m := g.dep.Topology.Map(); !r.claimGeneration(ctx, m) {
-			r.members(ctx, m) // a change of the members may let the group go on
-			r.report(ctx, m)
-		}
+		m := g.dep.Topology.Map()
+		r.members(ctx, m) // a change of the members may let the group go on
+		r.report(ctx, m)
 		return
 	}
 	if !g.Leading() {
@@ -184,20 +180,14 @@ func (r *leaderTerm) duties(ctx context.Context) {
 		return
 	}
 	m := g.dep.Topology.Map()
-	g.follows.Store(m.MetaGroup())
 	r.tick(ctx, m)
 	r.advanceSafe(ctx)
-	if r.claimGeneration(ctx, m) {
-		return
-	}
 	r.endLostWaits()
 	if r.salvageStages(ctx, m) {
-		r.retake(ctx, m, r.gates(ctx, m))
+		r.gates(ctx, m)
 		r.migrations(ctx, m)
 	}
 	r.evict(ctx)
-	r.claimVoter(ctx, m)
-	r.claimSkipped(ctx, m)
 	r.members(ctx, m)
 	r.report(ctx, m)
 	r.space(ctx)
@@ -338,7 +328,7 @@ func (r *leaderTerm) upToDate(m *slotmap.Map) bool {
 
 // mapCalls has a flag for each duty that changes the map, set while its call is in flight. With one
 // flag for all, a change that is refused again and again would keep the later duties from calling.
-type mapCalls struct{ gates, migrations, removals, witness, skipped, report busy }
+type mapCalls struct{ gates, migrations, removals, witness, report busy }
 
 // change sends changes to the metadata group in the background. It drops them if the duty's last
 // call is in flight: the next round of duties repeats them.

@@ -51,7 +51,6 @@ import (
 //     are its own already. It keeps what has come (salvageStages).
 //   - A migration that was cancelled, or has failed, ends the stage (dropStages). It must not be
 //     ended because a leader has an old map, so a stage knows the version with which it began.
-//     Nor does a rebuilt map end a complete stage whose hand-over it has missed (claims.go).
 //
 // # Large keys
 //
@@ -726,7 +725,7 @@ func stageIsOver(m *slotmap.Map, id slotmap.GroupID, s fsm.StageInfo, machine ga
 		return false
 	}
 	return s.Handoff == 0 ||
-		!awaitsAcquire(m, id, machine, s.Slots) && len(strandedSlots(m, machine, s)) == 0
+		!awaitsAcquire(m, id, machine, s.Slots) && !isMissedStage(m, machine, s)
 }
 
 // awaitsAcquire reports whether a migration has given one of the slots to the group, and the group

@@ -268,8 +268,8 @@ func (ds *departures) get(
 	if awaitsAcquire(g.dep.Topology.Map(), g.opt.ID, machine, mig.Slots) {
 		return nil, errNotYetOurs
 	}
-	if MayHaveLeft(g.dep.Topology.Map(), g.Machine(), mig.Slots) {
-		return nil, ErrMayHaveLeft
+	if HasMissedSteps(g.dep.Topology.Map(), g.opt.ID, g.Machine()) {
+		return nil, ErrMissedSteps
 	}
 	if d != nil {
 		d.close()

@@ -11,7 +11,6 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
-	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
 
 // deposed leaves the leader l in the belief that it leads, while another member leads in a newer
@@ -102,16 +101,6 @@ func TestLookIsProvedInItsOwnTerm(t *testing.T) {
 		if index < acked {
 			t.Errorf("a replica would read at entry %d; entry %d had been acknowledged", index,
 				acked)
-		}
-	})
-}
-
-// Nor does such a leader say which slots the group serves: others would take up the rest.
-func TestServedSlotsAreProved(t *testing.T) {
-	inBubble(t, "a b c", func(t *testing.T, g *trio) {
-		l, _, _ := g.deposed()
-		if _, err := l.serveServed(t.Context(), bus.Identity{}, nil); err == nil {
-			t.Error("it has answered for the group")
 		}
 	})
 }

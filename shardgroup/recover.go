@@ -54,7 +54,7 @@ func (l *lastMember) Snapshot() (replica.Snapshot, error) {
 
 // planLost shuts the open gates of slots that have left the group according to the map: their
 // release was lost with the end of the log. That includes slots that have migrated back since,
-// because the keys from before they left are stale, and slots that may have left (assumeRelease).
+// because the keys from before they left are stale.
 func planLost(
 	m *slotmap.Map, id slotmap.GroupID, machine gateView,
 ) (changes []fsm.GateChange) {
@@ -64,8 +64,6 @@ func planLost(
 		mine, back := m.Owner(slot) == id, at < m.OwnedSince(slot) && m.CameBy(slot) != 0
 		switch {
 		case gate == fsm.GateNone:
-		case mine && !back && m.MayHaveMigrated(slot): // even if the map has missed the opening
-			changes = appendChange(changes, slot, assumeRelease(max(at, m.SlotEpoch(slot))))
 		case m.Missed(slot, at): // claims.go
 		case !mine:
 			changes = appendChange(changes, slot, shutLost(m, slot, at))

@@ -31,7 +31,6 @@ func (g *Group) handlers() map[string]bus.Handler {
 		durableMethod: g.serveDurable,
 		syncMethod:    g.serveSync,
 		exportMethod:  g.serveExport,
-		servedMethod:  g.serveServed,
 		prepareMethod: g.servePrepare,
 		canCopyMethod: g.serveCanCopy,
 		stallsMethod:  g.serveStalls,

@@ -1,9 +1,6 @@
 package slotmap
 
-import (
-	"fmt"
-	"slices"
-)
+import "slices"
 
 func applyDropMember(d *draft, c Change) error {
 	n, g := d.Node(c.ID), d.Group(c.Group)
@@ -189,64 +186,5 @@ func applySetConfigEpoch(d *draft, c Change) error {
 	}
 	d.editGroup(g.ID).Epoch = c.Epoch
 	d.Epoch = max(d.Epoch, c.Epoch)
-	return nil
-}
-
-func applyTakeover(d *draft, c Change) error {
-	g := d.Group(c.Group)
-	switch {
-	case g == nil:
-		return ErrNoGroup
-	case !slices.Contains(g.Members, c.ID):
-		return ErrNotMember
-	case g.Generation >= c.Term:
-		return nil
-	}
-	for _, id := range c.Lost {
-		if n := d.Node(id); n != nil && !n.Failed {
-			return fmt.Errorf("%w: %s", ErrNotFailed, id)
-		}
-	}
-	g = d.editGroup(c.Group)
-	if d.Allows(LevelSecond) {
-		g.OlderWitnesses = possibleWitnesses(g)
-	}
-	g.Leader, g.Witness, g.Former, g.AsksWitness = "", "", nil, false
-	g.Generation, g.Origin = max(c.Term, d.firstGeneration()), c.ID
-	d.editNode(c.ID).Leaving = false
-	d.endMigrationsOf(c.Group)
-	return nil
-}
-
-// possibleWitnesses returns OlderWitnesses for the generation after g's. A witness that was
-// replaced while the group had no leader is in Former, and still has its vote.
-func possibleWitnesses(g *Group) []NodeID {
-	ids := slices.Concat(g.OlderWitnesses, g.Former)
-	if g.Witness != "" {
-		ids = append(ids, g.Witness)
-	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
-}
-
-func applySkipEntry(d *draft, c Change) error {
-	g := d.Group(c.Group)
-	switch {
-	case g == nil:
-		return ErrNoGroup
-	case c.Entry == nil:
-		return ErrBadChange
-	case slices.Contains(g.Skipped, *c.Entry):
-		return nil
-	case c.Version != d.Version:
-		return ErrVersion
-	}
-	for _, id := range slices.Concat(g.Members, g.Former) {
-		if !slices.Contains(c.Agreed, d.Node(id).ServerID()) {
-			return fmt.Errorf("%w: %s", ErrNotAgreed, id)
-		}
-	}
-	g = d.editGroup(c.Group)
-	g.Skipped = append(g.Skipped, *c.Entry)
 	return nil
 }

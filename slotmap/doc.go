@@ -16,7 +16,7 @@
 //     epoch;
 //   - a slot's owner changes only when an unassigned slot is assigned (AssignSlots, AddNode), a
 //     hand-over finishes, or the slot becomes unassigned; after a rebuild of the metadata group
-//     also by a group's claim (rebuild.go);
+//     also by a group's claim (legacy.go);
 //   - there are no users, or the default one is among them;
 //   - a change that is applied again has no further effect. It is no error either, unless its
 //     constructor says so (DropLibrary).

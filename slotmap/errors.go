@@ -40,8 +40,9 @@ var (
 	// ErrSlotBusy is matched by *SlotBusyError.
 	ErrSlotBusy = errors.New("slot is owned by another group")
 	// ErrSeized is returned when a slot is assigned that some group may have without the map's
-	// knowledge: see Change.AllowSeized.
-	ErrSeized = errors.New("slot may have an owner that the rebuilt metadata group does not know")
+	// knowledge: see legacy.go.
+	ErrSeized = errors.New("slot may have an owner that the rebuilt metadata group does not know: " +
+		"settle that with CLUSTER RECOVER PREPARE METADATA")
 	// ErrUnassigned is returned when a slot without an owner is to be handed over.
 	ErrUnassigned = errors.New("slot has no owner")
 	// ErrHandoffActive is returned when a slot is being handed over to another group already.
@@ -68,7 +69,7 @@ var (
 	ErrStaleHandoff = errors.New("no such hand-over under way")
 	// ErrEpochSet is returned when a config epoch is set where there is one already.
 	ErrEpochSet = errors.New("node config epoch is already non-zero")
-	// ErrForgotten is returned when a map, or a request to join, comes from nodes that the cluster
+	// ErrForgotten is returned when a request to join comes from a node that the cluster
 	// had forgotten.
 	ErrForgotten = errors.New("the cluster has forgotten this node")
 	// ErrKnowsOthers is returned when a config epoch is set on a node that knows other nodes.

@@ -104,7 +104,7 @@ func (m *Map) Owner(slot uint16) GroupID { return m.slot(slot).owner }
 
 // SlotEpoch returns the epoch of the slot's assignment. It grows when the owner changes or a
 // hand-over is cancelled. It decreases only when a group claims a seized slot, to the epoch of that
-// claim (rebuild.go).
+// claim (legacy.go).
 func (m *Map) SlotEpoch(slot uint16) uint64 { return m.slot(slot).epoch }
 
 // OwnedSince returns the epoch with which the slot's owner got it, or with which its last owner

@@ -238,8 +238,6 @@ func (n *toyNode) Failover(context.Context, cluster.FailoverMode) error {
 	return n.change(slotmap.ReportLeader(g.ID, n.Self(), g.Term+1))
 }
 
-func (n *toyNode) RebuildMetadata(context.Context, bool) error { return nil }
-
 func (n *toyNode) Reset(_ context.Context, hard bool) error {
 	id := n.Self()
 	err := n.change(slotmap.Leave(id, ""))

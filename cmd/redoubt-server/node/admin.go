@@ -37,7 +37,7 @@ var (
 		"start one of them, or FORGET them, first")
 	errDBNotEmpty  = replyError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
 	errSlotsInUse  = replyError("ERR some of these slots have keys: delete them first")
-	errMayHaveLeft = replyError("ERR " + shardgroup.ErrMayHaveLeft.Error())
+	errMissedSteps = replyError("ERR " + shardgroup.ErrMissedSteps.Error())
 	errReload      = replyError("ERR the data are not the same after they were loaded again")
 	errTimedOut    = replyError("ERR the cluster has not done this in time, and may still do it: " +
 		"see whether it has before you repeat it")
@@ -76,7 +76,7 @@ func (ad *admin) AwaitLatestMap(ctx context.Context) error {
 func (ad *admin) RefreshMap(ctx context.Context) error {
 	if member, known := ad.topology.metaMember(), ad.topology.Map(); member != nil {
 		m, err := member.LeadersMap(ctx, known, ad.contactTimeout())
-		if err == nil && m.MetaGroup() == known.MetaGroup() {
+		if err == nil {
 			ad.topology.show(m)
 			return nil
 		}
@@ -95,7 +95,7 @@ func clientError(err error) error {
 		return replyError("ERR " + text)
 	case errors.Is(err, metaraft.ErrNoLeader):
 		return fmt.Errorf("ERR %w: start the nodes that are down; CLUSTER GROUPS lists the voters. "+
-			"If most of those are gone for good, see CLUSTER REBUILD-METADATA", err)
+			"If most of those are gone for good, see CLUSTER RECOVER", err)
 	}
 	return fmt.Errorf("ERR %w", err)
 }
@@ -105,12 +105,6 @@ func clientError(err error) error {
 func (ad *admin) AddSlots(ctx context.Context, ranges []slotmap.Range) error {
 	mine := ad.topology.myGroup(ad.topology.Map())
 	m, err := ad.change(ctx, slotmap.AssignSlots(mine, ranges))
-	if g := ad.shard.group.Load(); errors.Is(err, slotmap.ErrSeized) && g != nil {
-		if err := g.CheckUnclaimed(ctx, ranges); err != nil {
-			return clientError(err)
-		}
-		m, err = ad.change(ctx, slotmap.AssignSlots(mine, ranges).AllowSeized())
-	}
 	if err != nil {
 		return err
 	}
@@ -146,8 +140,8 @@ func (ad *admin) DelSlots(ctx context.Context, ranges []slotmap.Range) error {
 	if len(ranges) == 0 {
 		return nil
 	}
-	if ad.mayHaveLeft(ctx, mine, ranges) {
-		return errMayHaveLeft
+	if ad.shard.hasMissedSteps(ctx, mine) {
+		return errMissedSteps
 	}
 	begun, err := ad.change(ctx, m.GiveBack(mine, ranges))
 	if err != nil {
@@ -170,18 +164,6 @@ func (ad *admin) DelSlots(ctx context.Context, ranges []slotmap.Range) error {
 	}
 	ad.awaitEverywhere(ctx, ad.topology.Map())
 	return nil
-}
-
-// mayHaveLeft reports whether slots of a group may have gone to another one by steps that a rebuilt
-// metadata group has missed. A replica, or a member that has just started, may not have applied the
-// release yet. So it catches up first, and if it cannot, any slot may have left.
-func (ad *admin) mayHaveLeft(ctx context.Context, id slotmap.GroupID, ranges []slotmap.Range) bool {
-	if ad.topology.Map().MetaGroup() == 0 { // never rebuilt
-		return false
-	}
-	g := ad.shard.group.Load()
-	return g == nil || g.ID() != id || g.CatchUp(ctx) != nil ||
-		shardgroup.MayHaveLeft(ad.topology.Map(), g.Machine(), ranges)
 }
 
 // othersSlot is the answer to DELSLOTS of a slot that this node's group does not own.
@@ -279,9 +261,6 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	}
 	if me := m.Node(self); me != nil && isLastLiveMember(m, me) {
 		return errOthersFailed
-	}
-	if err := ad.membership.checkUnclaimedKeys(ctx); err != nil {
-		return err
 	}
 	if ad.groups.hasOlderCopy(target.Group) {
 		return errFormerKeys

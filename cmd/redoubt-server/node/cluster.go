@@ -28,7 +28,7 @@ const (
 )
 
 // initialMap returns the map to use until the metadata group delivers one: the map in the config
-// file (but see orRebuiltMap), or else that of a lone node.
+// file, or else that of a lone node.
 func (p *process) initialMap(r *identity.Record) (*slotmap.Map, error) {
 	if len(r.Map) > 0 {
 		m, err := slotmap.Decode(r.Map)
@@ -36,40 +36,11 @@ func (p *process) initialMap(r *identity.Record) (*slotmap.Map, error) {
 			return nil, fmt.Errorf("the map in the cluster config file cannot be used: %w", err)
 		}
 		if m.ClusterID == r.Cluster {
-			return p.orRebuiltMap(m, r), nil
+			return m, nil
 		}
 	}
 	c := p.config.Load()
 	return singleNodeMap(r, describe(c, r, c.Cluster.Announce, p.ports.OwnHost())), nil
-}
-
-// orRebuiltMap returns the map in the store of a later metadata group than that of the saved map,
-// or else the saved one. The config file may be an old copy, and no peer may have a newer map.
-func (p *process) orRebuiltMap(saved *slotmap.Map, r *identity.Record) *slotmap.Map {
-	newest := saved
-	names, _ := p.dep.Storage.GroupNames() // identity.Load has just listed them
-	for _, name := range names {
-		if !strings.HasPrefix(name, metaPrefix) || name == metaStore(saved) || isStrayMeta(name, saved) {
-			continue
-		}
-		m, err := storedMap(p.dep.Storage, name)
-		if err != nil { // an interrupted rebuild may have left it, and the node can do without
-			p.log.Warn("the log of a later metadata group cannot be read", "store", name, "error", err)
-		} else if m != nil && m.ByServerID(r.ServerID()) != nil && m.Version > newest.Version {
-			newest = m
-		}
-	}
-	return newest
-}
-
-// storedMap returns the newest committed map in the store of that name; nil if it has none.
-func storedMap(s persistence.Storage, name string) (*slotmap.Map, error) {
-	store, err := s.OpenGroup(name, metaraft.StoreOptions())
-	if err != nil {
-		return nil, err
-	}
-	_, m, err := metaraft.StoredMaps(store)
-	return m, errors.Join(err, store.Close())
 }
 
 // singleNodeMap is the map of a node that is by itself a whole cluster.
@@ -78,7 +49,7 @@ func singleNodeMap(r *identity.Record, self slotmap.Node) *slotmap.Map {
 }
 
 // metaStore names the store of the metadata group that a map belongs to. Each cluster that this
-// node is in has one of its own, and another one each time that the group is rebuilt.
+// node is in has one of its own, and another one each time that release 0.2.0 has rebuilt it.
 func metaStore(m *slotmap.Map) string {
 	name := metaPrefix + m.ClusterID
 	if group := m.MetaGroup(); group > 0 {
@@ -161,6 +132,17 @@ func (gs *groups) closeMeta() {
 	if err := member.Close(); err != nil {
 		gs.log.Warn("closing the metadata group", "error", err)
 	}
+}
+
+// followRebuild moves this node's member to the metadata group of the present map, which release
+// 0.2.0 has rebuilt while the node was away. The caller holds mu.
+func (gs *groups) followRebuild() error {
+	if err := gs.saveMapLocked(); err != nil { // or else a restart would find the old group
+		return err
+	}
+	gs.log.Warn("the metadata group was rebuilt; this node leaves the old one")
+	gs.closeMeta() // the next reconcile opens the other one
+	return nil
 }
 
 // moveTo makes this node a member of the cluster of m, which has it in it already, with the

@@ -67,9 +67,6 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	if err := ms.awaitNoMissedSlots(ctx, id); err != nil {
-		return err
-	}
 	err := ms.setLeaving(ctx, m, id)
 	if node := m.Node(id); errors.Is(err, slotmap.ErrLastHolder) && ms.hasLeft(ctx, node) {
 		if err := ms.removeDirectly(ctx, node); err != nil {

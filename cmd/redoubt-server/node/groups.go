@@ -385,8 +385,8 @@ func (r removal) stillValid(g *shardgroup.Group) bool {
 }
 
 // checkRemovals returns a removal for each running member that the map no longer lists. It is
-// confirmed if the group has ended and no missed member can bring it back, or if its leader has
-// taken the member out of Raft's configuration, and the map has the term of its last entry.
+// confirmed if the group has ended, or if its leader has taken the member out of Raft's
+// configuration, and the map has the term of its last entry.
 func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
 	removals := make(map[*shardgroup.Group]removal)
 	m := gs.topology.Map()
@@ -398,7 +398,7 @@ func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
 			continue
 		}
 		last := g.Replica().LastIndex()
-		ended := gs.topology.hasEnded(g.ID()) && !mayComeBack(m, g)
+		ended := m.Group(g.ID()) == nil
 		removals[g] = removal{ended || hasTermOf(m, g) && gs.isRemoved(gs.ctx, g), last}
 	}
 	return removals

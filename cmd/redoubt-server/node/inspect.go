@@ -370,10 +370,10 @@ func (in *inspector) slotsPending(m *slotmap.Map, g *shardgroup.Group) string {
 		return ""
 	}
 	switch gates := in.shard.compareGates(m, g.ID()); {
+	case gates.missed:
+		return shardgroup.ErrMissedSteps.Error()
 	case !gates.all:
 		return "slots are not served yet"
-	case gates.inTransit:
-		return "slots that were on their way are not served until all groups have a master"
 	case gates.formerKeys || len(g.Machine().Stages()) > 0:
 		return "keys of slots are on their way"
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/resp/server"
+	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -33,9 +34,7 @@ import (
 //     notes in its config file which cluster it joins, and asks the other node to add it with its
 //     group and its slots (callJoin; portions.go for a large request).
 //  3. If both own a slot the joiner gives it up if it is empty, and asks again
-//     (giveUpConflictingSlots). If there are keys in it the join is refused. It is also refused
-//     while a rebuilt metadata group cannot tell whether some group has the slot
-//     (slotmap/rebuild.go).
+//     (giveUpConflictingSlots). If there are keys in it the join is refused.
 //  4. The answer has the new map and the cluster's key. The joiner writes both to its config file;
 //     from then on it belongs to the new cluster, whatever happens (moveTo).
 //
@@ -137,11 +136,7 @@ var (
 		"forget it there first")
 	errLeftSince = errors.New("the node may have been forgotten or reset since this MEET was " +
 		"sent: send it again")
-	errRebuiltStays = errors.New("this node has a rebuilt metadata group, and would lose its " +
-		"cluster's id by joining one without slots: RESET the nodes there, and let them meet this one")
-	errMissedSteps = errors.New("slots of the joining node were on their way when its metadata " +
-		"group was rebuilt: try again when it serves them, which takes some seconds")
-	errBusy = replyError("ERR this node is busy with a join, a RESET or a rebuild, try again")
+	errBusy = replyError("ERR this node is busy with a join, a RESET or a recovery, try again")
 )
 
 // membership is how this node comes into a cluster and leaves it.
@@ -154,10 +149,8 @@ type membership struct {
 	groups    *groups
 	forgotten *forgotten
 	joining   busy         // while finishJoining runs
-	returning busy         // while this node asks to be entered again: adopt
 	searching busy         // while findNewerMap asks the peers in turn
 	portions  portions     // of another node's request to join
-	excluded  atomic.Bool  // sendMap has logged that the cluster has forgotten this node
 	outdated  atomic.Value // the incarnation for which logOutdated has logged
 
 	// mayBeLeaving is this node's server id once RESET may have had it marked as leaving, which its
@@ -186,8 +179,6 @@ func (ms *membership) handleCalls() {
 	ms.bus.Handle(methodSnapshot, ms.groups.serveWitness((*witnessStore).snapshotPart))
 	ms.bus.Handle(methodAwaitMap, ms.serveAwaitMap)
 	ms.bus.HandleReturning(methodMetaState, ms.serveMetaState) // forgotten nodes may ask too
-	ms.bus.HandleReturning(methodNewer, ms.serveNewer)
-	ms.bus.HandleReturning(methodReturn, ms.serveReturn)
 }
 
 func (ms *membership) serveNodeInfo(
@@ -229,26 +220,18 @@ func pastOf(r *identity.Record) uint32 {
 }
 
 // stake ranks what a lone node would lose by moving into another cluster. With slots it has
-// clients, who need its users. After a rebuild, forgotten nodes that come back need its cluster's
-// id and key to learn of that, or they serve their old keys for ever.
+// clients, who need its users.
 type stake int
 
 // The stakes, from low to high. Nodes send each other these numbers.
 const (
-	stakeNone stake = iota + 1
-	stakeRebuilt
-	stakeSlots
-	stakeRebuiltSlots
+	stakeNone  stake = 1
+	stakeSlots stake = 3
 )
 
 func stakeOf(m *slotmap.Map) stake {
-	switch slots, rebuilt := m.Assigned() > 0, m.MetaGroup() != 0; {
-	case slots && rebuilt:
-		return stakeRebuiltSlots
-	case slots:
+	if m.Assigned() > 0 {
 		return stakeSlots
-	case rebuilt:
-		return stakeRebuilt
 	}
 	return stakeNone
 }
@@ -558,11 +541,8 @@ func (ms *membership) joinOnce(ctx context.Context, addr string, them nodeInfo) 
 	if err := ms.checkOpenCluster(them); err != nil && !open {
 		return false, fmt.Errorf("%w: %w", errRefused, err)
 	}
-	if !open && stakeOf(ms.topology.Map()) == stakeRebuiltSlots && them.Stake == stakeNone {
-		return false, fmt.Errorf("%w: %w", errRefused, errRebuiltStays)
-	}
-	if err := ms.checkCorrected(); err != nil && !open {
-		return false, err
+	if g := ms.topology.myGroup(ms.topology.Map()); !open && ms.shard.hasMissedSteps(ctx, g) {
+		return false, fmt.Errorf("%w: %w", errRefused, shardgroup.ErrMissedSteps)
 	}
 	change, err := ms.topology.Map().Join()
 	if err != nil {
@@ -616,19 +596,6 @@ func (ms *membership) checkCaughtUp() error {
 		return errors.New("the metadata log is not applied yet")
 	case !ms.shard.servesMap(m, ms.topology.myGroup(m)):
 		return errors.New("the group has not opened all of its slots yet")
-	}
-	return nil
-}
-
-// checkCorrected returns an error while a rebuilt map may have missed steps of this node's slots.
-// The other cluster's epochs would overrule those steps, and the group would delete its keys.
-func (ms *membership) checkCorrected() error {
-	switch g := ms.shard.group.Load(); {
-	case ms.topology.Map().MetaGroup() == 0:
-	case g == nil || !g.Leading():
-		return errors.New("the group has not applied its log yet")
-	case g.HasMissedSteps():
-		return fmt.Errorf("%w: %w", errRefused, errMissedSteps)
 	}
 	return nil
 }
@@ -810,12 +777,6 @@ func (ms *membership) serveJoin(ctx context.Context, _ bus.Identity, body []byte
 	}
 	r.Change.Cluster = r.Cluster
 	m, err := ms.topology.Change(ctx, r.Change)
-	if g := ms.shard.group.Load(); errors.Is(err, slotmap.ErrSeized) && g != nil {
-		if err := g.CheckUnclaimed(ctx, r.Change.Joiner.Slots); err != nil {
-			return nil, notJoinedError{err}
-		}
-		m, err = ms.topology.Change(ctx, r.Change.AllowSeized())
-	}
 	if errors.Is(err, errChanging) || errors.Is(err, metaraft.ErrNotRun) ||
 		errors.Is(err, slotmap.ErrLevel) {
 		return nil, notJoinedError{err}
@@ -837,7 +798,8 @@ func (ms *membership) serveJoin(ctx context.Context, _ bus.Identity, body []byte
 // something, and otherwise nil. A former incarnation that is leaving goes by itself.
 func (ms *membership) lastingRefusal(joiner slotmap.NodeID, err error) error {
 	switch former := ms.topology.Map().Node(joiner); {
-	case errors.Is(err, slotmap.ErrLibrary), errors.Is(err, slotmap.ErrUsers):
+	case errors.Is(err, slotmap.ErrLibrary), errors.Is(err, slotmap.ErrUsers),
+		errors.Is(err, slotmap.ErrSeized):
 		return fmt.Errorf("%w: %w", errRefused, err)
 	case errors.Is(err, slotmap.ErrIncarnation) && former != nil && !former.Leaving:
 		return fmt.Errorf("%w: %w: send the cluster FORGET %s first", errRefused, err, joiner)

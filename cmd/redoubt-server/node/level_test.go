@@ -9,7 +9,7 @@ import (
 // Of two lone nodes exactly one moves, and both know which.
 func TestStakesOfMeetingNodes(t *testing.T) {
 	for stakes, aMoves := range map[[2]stake]bool{
-		{stakeNone, stakeSlots}: true, {stakeSlots, stakeRebuiltSlots}: true,
+		{stakeNone, stakeSlots}: true,
 		{stakeSlots, stakeNone}: false, {stakeSlots, stakeSlots}: false,
 	} {
 		a := nodeInfo{Node: "a", Known: 1, Stake: stakes[0]}

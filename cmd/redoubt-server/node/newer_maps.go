@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -17,19 +18,16 @@ import (
 
 // How a node gets the maps that the metadata log does not bring it.
 //
-// The log comes too late for a node that has just started. It never comes to one that was forgotten
-// while it was away, or is in a metadata group that others have rebuilt. Such a node would go on
-// with old users, old code or old keys. So it asks other nodes:
+// The log comes too late for a node that has just started, and never to one that was forgotten
+// while it was away. Such a node would go on with old users, old code or old keys. So it asks other
+// nodes:
 //
 //   - all of them at its start, before it answers clients (fetchMapAtStart);
 //   - again and again while it lacks a leader, or its log stands still (newerMapLoop). Without a
-//     metadata leader that includes members that its own map lacks (askContactForMap);
-//   - as the metadata leader, those that it does not hear. After a rebuild it also sends them its
-//     own map (exchangeMaps).
+//     metadata leader that includes members that its own map lacks (askContactForMap).
 //
 // Nodes answer only with committed maps, so a newer one can be trusted, even if it says that this
-// node was removed. That does not hold across a rebuild, which may have missed this node, or be the
-// work of forgotten nodes: see adopt in rebuild.go.
+// node was removed.
 //
 // Before it asks anybody, a starting node takes the newest map that it has applied (showApplied).
 
@@ -64,16 +62,12 @@ func (ms *membership) fetchMapAtStart() {
 		}
 		own := ms.topology.Map()
 		if request.groupIsOutdated(m) || !sameUsers(m, own) || !sameLibraries(m, own) {
-			_ = ms.adopt(m)
+			ms.topology.show(m)
 		}
 	})
 	if m := ms.topology.Map(); m.ClusterID == saved.ClusterID && record.IsReplacedIn(m) {
 		ms.logOutdated()
 	}
-	// If adopt has asked to return, only the answer shows the new map, or ends this node.
-	returning, stop := context.WithTimeout(ms.ctx, joinCallTimeout)
-	defer stop()
-	ms.until(returning, func() bool { return !ms.returning.on.Load() })
 }
 
 // needsAtStart reports whether m, compared with the asker's map, has
@@ -90,7 +84,7 @@ func (r stateRequest) needsAtStart(m *slotmap.Map) bool {
 // ended, which it may have done after a TAKEOVER.
 func (r stateRequest) groupIsOutdated(m *slotmap.Map) bool {
 	if r.Group != "" && m.Group(r.Group) == nil {
-		return m.Version > r.Version && !m.LacksVersion(r.Version) // a rebuild may have missed it
+		return m.Version > r.Version
 	}
 	return generationOf(m, r.Group) > r.Generation
 }
@@ -129,7 +123,7 @@ const leaderlessChecks = 3
 // newerMapLoop asks other nodes for their map while this node knows no leader of the metadata group
 // or of its own group. A node that was forgotten while it was down is in no Raft configuration, so
 // no leader will tell it. A former master with a full disk cannot learn of its successor from a log
-// either. On the metadata leader the loop also exchanges maps with silent nodes.
+// either.
 //
 // It also asks while the metadata log or a snapshot may wait for a disk that is full or hangs,
 // since the node would otherwise go on with old users and masters. Raft stands still then, so the
@@ -138,7 +132,6 @@ func (ms *membership) newerMapLoop() {
 	leaderless := 0
 	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
 		ms.addresses.recheckMoves()
-		ms.exchangeMaps()
 		member := ms.topology.metaMember()
 		if member != nil && member.Replica().MayBeStuck() {
 			ms.askPeersForMap(member)
@@ -160,7 +153,7 @@ func (ms *membership) newerMapLoop() {
 func (ms *membership) findNewerMap(member *metaraft.Member) {
 	if leader := ms.topology.Map().Node(ms.topology.MetaLeader()); leader != nil {
 		if m := ms.fetchMap(member, leader); m != nil {
-			_ = ms.adopt(m) // the leader may have moved to a rebuilt metadata group
+			ms.topology.show(m)
 		}
 		return
 	}
@@ -170,7 +163,7 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 	// There may be a leader after all, if its address or this node's has changed.
 	ms.addresses.tellPeers()
 	// Each silent peer costs a time-out, which must not delay the next tellPeers. Only that call
-	// tells a starting node of one that has joined meanwhile, before the operator rebuilds there.
+	// tells a starting node of one that has joined meanwhile, before an operator recovers there.
 	if ms.searching.start() {
 		ms.background(func() {
 			defer ms.searching.finish()
@@ -196,7 +189,7 @@ func (ms *membership) askContactForMap(addr string) {
 	// If a rebuild has missed this node's map, it may be the contact that was forgotten.
 	forgotten := m.Node(me.Node) == nil && !m.LacksVersion(version)
 	if forgotten || m.ByServerID(me.ServerID()) != nil {
-		_ = ms.adopt(m)
+		ms.topology.show(m)
 	}
 }
 
@@ -230,17 +223,15 @@ func (ms *membership) askPeersForMap(member *metaraft.Member) {
 		}
 		if m := ms.fetchMap(member, peer); m != nil {
 			ms.log.Info("another node has a newer map", "peer", peer.ID, "version", m.Version)
-			if ms.adopt(m) == nil {
-				return
-			}
+			ms.topology.show(m)
+			return
 		}
 	}
 }
 
 // fetchMap returns a peer's map, nil if it is not newer. It falls back to a call by address if
 // either node does not know the other's incarnation: the peer may have rejoined after losing its
-// data, or a rebuilt metadata group may have missed this node's rejoin. In that case this node has
-// to ask, since the others cannot find it if its address has changed too.
+// data, or another process may have taken this node's place.
 func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
 	version := ms.topology.Map().Version
 	m, err := member.FetchMap(ms.ctx, peer.ServerID(), version, ms.contactTimeout())
@@ -255,7 +246,7 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version {
 		return nil
 	}
-	if denied && !ms.topology.lacksThisNode(now, m) {
+	if denied {
 		me := ms.identity.Record()
 		if n := m.Node(me.Node); n != nil && n.Incarnation != me.Incarnation {
 			ms.logOutdated()
@@ -293,48 +284,203 @@ func (ms *membership) mapAtAddress(addr string, version uint64) (*slotmap.Map, e
 	return slotmap.Decode(state.Committed)
 }
 
-// exchangeMaps lets the leader of a metadata group exchange maps with the nodes that it does not
-// hear: they may still be in the old group, or have rebuilt it without this node. If they have
-// forgotten this node they send it nothing, so it has to ask. Otherwise a majority of lost nodes
-// that is started again would go on with its old data, beside the cluster.
-func (ms *membership) exchangeMaps() {
-	member, m := ms.topology.metaMember(), ms.topology.Map()
-	if member == nil || !member.IsLeader() {
-		return
-	}
-	var silent []*slotmap.Node
-	for _, p := range member.Replica().Progress() {
-		if n := m.ByServerID(p.ID); n != nil && time.Since(p.LastContact) > ms.nodeTimeout() {
-			silent = append(silent, n)
-		}
-	}
-	if m.MetaGroup() != 0 {
-		ms.sendMap(m, silent)
-	}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	for _, n := range silent {
-		ms.background(func() { ms.findRebuiltByName(n, m.MetaGroup()) })
-		wg.Go(func() {
-			if newer := ms.fetchMap(member, n); newer != nil && newer.MetaGroup() > m.MetaGroup() {
-				_ = ms.adopt(newer)
-			}
-		})
-	}
+// methodMetaState takes a stateRequest, and answers with a metaState.
+const methodMetaState = "meta.latest"
+
+// metaState is what a node knows of the metadata group: its leader, and the end of its own log.
+type metaState struct {
+	Self   string `json:"self,omitempty"`   // its own server id
+	Leader string `json:"leader,omitempty"` // server id
+
+	// The position of its last log entry, and the voters as of that entry.
+	Group   uint64   `json:"group"` // slotmap.Map.MetaGroup
+	Term    uint64   `json:"term"`
+	Index   uint64   `json:"index"`
+	Voters  []string `json:"voters"`
+	Awaited []string `json:"awaited,omitempty"` // for whom its torn log waits
+
+	Version   uint64          `json:"version"` // of the newest map that it knows to be committed
+	Committed json.RawMessage `json:"committed,omitempty"`
 }
 
-// findRebuiltByName calls a node by its hostname, and exchanges addresses with it if it is in a
-// later metadata group. Such a node has its own leader, and does not tell this one that it has
-// moved. Earlier groups are not sought out: this node may be a copy, or forgotten, and would send
-// its map to a healthy cluster.
-func (ms *membership) findRebuiltByName(n *slotmap.Node, metaGroup uint64) {
-	if n = ms.addresses.newest(n); n.Hostname == "" {
-		return
+// stateRequest says whether a metaState is to have a map. No answer replays the log: when all nodes
+// start together nothing is applied yet, and each of them asks all others.
+type stateRequest struct {
+	Scope   stateScope `json:"scope"`
+	Version uint64     `json:"version,omitempty"` // of the asker's map, if the scope needs it
+	// Libraries is hashLibraries of that map, for forStart.
+	Libraries string `json:"libraries,omitempty"`
+	// The asker's group, and its generation in that map, for forStart.
+	Group      slotmap.GroupID `json:"group,omitempty"`
+	Generation uint64          `json:"generation,omitempty"`
+}
+
+type stateScope string
+
+const (
+	positionOnly stateScope = "position" // no map
+	newerMap     stateScope = "newer"    // Committed, if it is newer than the asker's map
+	forStart     stateScope = "users"    // Committed, by needsAtStart
+)
+
+func (r stateRequest) encode() []byte {
+	body, _ := json.Marshal(r) // a string and a number cannot fail
+	return body
+}
+
+// wantsCommitted reports whether the committed map m is of use to the asker.
+func (r stateRequest) wantsCommitted(m *slotmap.Map) bool {
+	return r.Scope == newerMap && m.Version > r.Version || r.Scope == forStart && r.needsAtStart(m)
+}
+
+// serveMetaState answers a node that looks for a newer map, or for the metadata leader.
+func (ms *membership) serveMetaState(
+	_ context.Context, _ bus.Identity, body []byte,
+) ([]byte, error) {
+	var r stateRequest
+	err := json.Unmarshal(body, &r)
+	if err != nil {
+		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
+	member, m := ms.topology.metaMember(), ms.topology.Map()
+	if member == nil {
+		return nil, errors.New("this node runs no member of the metadata group")
+	}
+	last := member.Replica().Last()
+	state := metaState{
+		Self: ms.identity.Record().ServerID(), Leader: ms.heardLeader(member),
+		Group: member.Group(), Term: last.Term, Index: last.Index, Version: m.Version,
+		Voters: member.Replica().Configuration().VoterIDs(), Awaited: member.Replica().AwaitedVoters(),
+	}
+	if r.Scope == positionOnly {
+		state.Version = max(m.Version, member.MaxAppliedVersion()) // what a replay would find
+	}
+	if r.wantsCommitted(m) {
+		if state.Committed, err = m.MarshalJSON(); err != nil {
+			return nil, err
+		}
+	}
+	return json.Marshal(state)
+}
+
+// heardLeader returns the leader that a member knows, unless that one has long been silent: Raft
+// does not notice a loss while it waits for the disk. A leader hears no leader, and truncates its
+// log on a good disk too, so there only a stall counts.
+func (ms *membership) heardLeader(member *metaraft.Member) string {
+	r := member.Replica()
+	stuck := r.Stalled() || r.MayBeStuck() && !r.IsLeader()
+	if stuck && r.LeaderSilence() > leaderlessChecks*ms.nodeTimeout() {
+		return ""
+	}
+	return member.Leader()
+}
+
+// majorityAnswered reports whether more than half of the voters have an answer. One whose log is
+// torn does not count while it waits for a voter without an answer: it elects nobody.
+func majorityAnswered(voters []string, answers map[string]*metaState) bool {
+	answered := 0
+	silent := func(id string) bool { return answers[id] == nil }
+	for _, id := range voters {
+		if !silent(id) && !slices.ContainsFunc(answers[id].Awaited, silent) {
+			answered++
+		}
+	}
+	return 2*answered > len(voters)
+}
+
+// askMetaStates asks all other nodes at once for their positions. emptied counts those that have
+// come back without their data, and know nothing.
+func (ms *membership) askMetaStates(
+	ctx context.Context, m *slotmap.Map, timeout time.Duration,
+) (answers map[string]*metaState, emptied int) {
+	var mu sync.Mutex // guards answers and emptied
+	answers = make(map[string]*metaState)
+	ms.askOthers(m, func(n *slotmap.Node) {
+		a, err := ms.askPosition(ctx, n, timeout)
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case err == nil:
+			answers[a.Self] = a
+		case errors.Is(err, errEmptied):
+			emptied++
+		}
+	})
+	return answers, emptied
+}
+
+// askPosition asks n over the usual connection and over a new one at once. The first may be
+// half-open, if n's machine has lost power and is back. A firewall may drop the second.
+func (ms *membership) askPosition(
+	ctx context.Context, n *slotmap.Node, timeout time.Duration,
+) (*metaState, error) {
+	r := stateRequest{Scope: positionOnly}
+	byAddress, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	state, err := ms.metaStateAtAddress(ctx, namedAddr(n), stateRequest{Scope: positionOnly})
-	if err == nil && state.Group > metaGroup {
-		_ = ms.addresses.swapAddresses(ms.ctx, namedAddr(n), ms.contactTimeout())
+	var second *metaState
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		a, err := ms.metaStateAtAddress(byAddress, ms.addresses.busAddr(n), r)
+		if err == nil && a.Self == n.ServerID() {
+			second = a
+		}
+	})
+	first, err := ms.askMetaState(ctx, n, r, timeout)
+	if err == nil {
+		cancel()
 	}
+	wg.Wait()
+	if err != nil && second != nil {
+		return second, nil
+	}
+	return first, err
+}
+
+// askOthers calls ask for all other nodes of a map at once, and waits for it.
+func (ms *membership) askOthers(m *slotmap.Map, ask func(n *slotmap.Node)) {
+	callAll(m.Nodes(), func(n *slotmap.Node) {
+		if n.ID != ms.topology.Self() {
+			ask(n)
+		}
+	})
+}
+
+// errEmptied is returned for a node that has come back without its data, and so has no map.
+var errEmptied = errors.New("the node has lost its data")
+
+// askMetaState asks n for its metaState. The call is refused if one of the two nodes does not know
+// the other's incarnation. But n is alive then, and may know a leader, so a second call goes to its
+// address. Each of the calls may take as long as timeout.
+func (ms *membership) askMetaState(
+	ctx context.Context, n *slotmap.Node, r stateRequest, timeout time.Duration,
+) (*metaState, error) {
+	byID, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	body, err := ms.bus.Call(byID, n.ServerID(), methodMetaState, r.encode())
+	if errors.Is(err, bus.ErrWrongIncarnation) || errors.Is(err, bus.ErrDenied) {
+		byAddress, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		body, err = ms.bus.CallMember(byAddress, ms.addresses.busAddr(n), methodMetaState, r.encode())
+		if _, ok := errors.AsType[*bus.RemoteError](err); ok {
+			return nil, errEmptied
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	state := &metaState{Self: n.ServerID()}
+	return state, json.Unmarshal(body, state)
+}
+
+// metaStateAtAddress asks whichever member of the cluster listens at addr. Neither side needs to
+// know the other's incarnation.
+func (ms *membership) metaStateAtAddress(
+	ctx context.Context, addr string, r stateRequest,
+) (*metaState, error) {
+	body, err := ms.bus.CallMember(ctx, addr, methodMetaState, r.encode())
+	if err != nil {
+		return nil, err
+	}
+	state := new(metaState)
+	return state, json.Unmarshal(body, state)
 }

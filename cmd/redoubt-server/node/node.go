@@ -15,12 +15,11 @@
 //     restart.go)
 //   - saves: snapshots on demand (saves.go)
 //   - membership: how the node joins, leaves and comes back without its data (join.go, forget.go,
-//     reset.go, unclaimed.go, rejoin.go, lone_copy.go), how it asks others for their maps
+//     reset.go, rejoin.go, lone_copy.go), how it asks others for their maps
 //     (newer_maps.go), who may speak to it (protect.go), who is at its peers' addresses
 //     (displaced.go), and whether clients reach a master that is marked as failed
 //     (marked_masters.go)
-//   - admin: what the other commands change (admin.go, failover.go, takeover.go, migrate.go,
-//     rebuild.go)
+//   - admin: what the other commands change (admin.go, failover.go, takeover.go, migrate.go)
 //   - inspector: what the frontend shows (inspect.go)
 //   - peers: where published messages go (publish.go)
 //
@@ -235,7 +234,7 @@ func (n *Node) startCluster() error {
 	}
 	n.wg.Go(n.portsLoop)
 	n.groups.removeStrayStores()
-	saved := n.topology.Map() // a peer may send a rebuilt map during the check: reconcile follows it
+	saved := n.topology.Map()
 	if err := n.addresses.lookAtStart(); err != nil {
 		return err
 	}

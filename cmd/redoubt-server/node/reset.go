@@ -144,15 +144,8 @@ func (ms *membership) checkReset(ctx context.Context) error {
 		}
 		return errKeysInside
 	}
-	// This member may not have applied the release yet, and RESET cannot wait for a leader. If the
-	// check misses it, the slots are seized, and the group that has them can still claim them
-	// (slotmap/rebuild.go).
-	m := ms.topology.Map()
-	if mine && g != nil && shardgroup.MayHaveLeft(m, g.Machine(), m.Ranges(group.ID)) {
-		return errMayHaveLeft
-	}
-	if err := ms.checkUnclaimedKeys(ctx); err != nil {
-		return err
+	if mine && g != nil && shardgroup.HasMissedSteps(ms.topology.Map(), g.ID(), g.Machine()) {
+		return errMissedSteps
 	}
 	if ms.groups.hasUnopened() {
 		return errNotOpen
@@ -663,7 +656,7 @@ func (ms *membership) goesOn(g *shardgroup.Group) bool {
 	if m := ms.topology.Map(); m.Group(g.ID()) != nil {
 		return !m.IsEnding(m.Group(g.ID()))
 	}
-	return !ms.topology.hasEnded(g.ID())
+	return ms.topology.Map().Group(g.ID()) != nil
 }
 
 // metaNeedsVote reports whether the metadata group may need this voter, while some node stays. That

@@ -368,7 +368,7 @@ type gateComparison struct {
 	shown      *slotmap.Map
 	all        bool // all slots that the map gives to the group have current gates
 	formerKeys bool // there are keys of slots that have gone to another group
-	inTransit  bool // the group has released slots by steps that a rebuilt map has missed
+	missed     bool // see shardgroup.HasMissedSteps
 }
 
 // servesMap reports whether the gates of all slots that the map gives to the group are open here.
@@ -389,9 +389,21 @@ func (s *shard) compareGates(m *slotmap.Map, group slotmap.GroupID) gateComparis
 		return *last
 	}
 	now.all, now.formerKeys = gatesCurrent(machine, m, m.Ranges(group)), hasKeysNotServed(machine)
-	now.inTransit = shardgroup.MayHaveLeft(m, machine, m.Ranges(group))
+	now.missed = shardgroup.HasMissedSteps(m, group, machine)
 	s.compared.Store(&now)
 	return now
+}
+
+// hasMissedSteps is shardgroup.HasMissedSteps for this node's group. A replica, or a member that
+// has just started, may not have applied such a step yet. So it catches up first, and if it cannot,
+// the answer is yes.
+func (s *shard) hasMissedSteps(ctx context.Context, id slotmap.GroupID) bool {
+	if s.topology.Map().MetaGroup() == 0 { // never rebuilt
+		return false
+	}
+	g := s.group.Load()
+	return g == nil || g.ID() != id || g.CatchUp(ctx) != nil ||
+		shardgroup.HasMissedSteps(s.topology.Map(), id, g.Machine())
 }
 
 // hasKeysNotServed reports whether there are keys of slots that are not served here.

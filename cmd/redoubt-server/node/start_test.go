@@ -3,7 +3,6 @@ package node
 import (
 	"bytes"
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"sync/atomic"
@@ -84,26 +83,6 @@ func TestPeerCallsDuringStart(t *testing.T) {
 	}
 }
 
-// A starting node asks all others for their maps. Only a rebuild needs the map after the whole log.
-func TestAskingForAMapReplaysNoLog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		network := memnet.New()
-		a := startWithLoopback(t, network, "10.0.0.1", "7000")
-		defer a.Kill()
-		b := startWithLoopback(t, network, "10.0.0.2", "7000")
-		defer b.Kill()
-		mustMeet(t, b, "10.0.0.1")
-		addr := b.Map().Node(a.Self()).BusAddr()
-		for scope, replays := range map[stateScope]bool{newerMap: false, bothMaps: true} {
-			r := stateRequest{Scope: scope}
-			state, err := b.membership.metaStateAtAddress(t.Context(), addr, r)
-			if err != nil || state.Committed == nil || (state.Map != nil) != replays {
-				t.Errorf("scope %q: %+v, %v", scope, state, err)
-			}
-		}
-	})
-}
-
 // onMapSent has a node pass each of its metaStates that has a map through f.
 func onMapSent(n *Node, f func(answer []byte) ([]byte, error)) {
 	serve := func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
@@ -155,32 +134,4 @@ func TestStartFetchesOnlyNewUsers(t *testing.T) {
 			t.Error("the new user is unknown")
 		}
 	})
-}
-
-// A living node with the best log is never taken for lost because of what happens to its maps.
-func TestRebuildNeedsTheBestLog(t *testing.T) {
-	for name, send := range map[string]func([]byte) ([]byte, error){
-		"slow": func(b []byte) ([]byte, error) {
-			if time.Sleep(2 * lostNodeTimeout); mapsIn(b) > 1 {
-				return nil, bus.ErrTooLarge
-			}
-			return b, nil
-		},
-		"failing": func([]byte) ([]byte, error) { return nil, errors.New("no map") },
-		"grown": func(b []byte) ([]byte, error) {
-			return bytes.Replace(b, []byte(`"index":`), []byte(`"index":1`), 1), nil
-		},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			c := formMachines(t)
-			c.addUserAndCrash()
-			onMapSent(c.nodes[0], send)
-			c.start(5)
-			err := c.nodes[5].membership.RebuildMetadata(t.Context(), true)
-			m, want := c.nodes[5].Map(), name == "slow"
-			if (err == nil) != want || (m.MetaGroup() != 0) != want || want && m.User("new") == nil {
-				t.Errorf("%s: %v, group %d, user %v", name, err, m.MetaGroup(), m.User("new"))
-			}
-		})
-	}
 }

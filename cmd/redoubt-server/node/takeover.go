@@ -189,7 +189,7 @@ func (ad *admin) rebuild(
 		return err
 	}
 	if !ad.untilTimeout(ctx, func() bool { return ad.topology.MetaLeader() != "" }) {
-		return errMetaLost
+		return clientError(metaraft.ErrNoLeader)
 	}
 	// A node that has just started may have a stale map, which lacks the group's newer members.
 	now, err := ad.topology.currentMap(ctx)
@@ -792,7 +792,7 @@ func (gs *groups) groupsAwaitingWitness(m *slotmap.Map) (ids []slotmap.GroupID) 
 func (gs *groups) replaced(m *slotmap.Map, s memberKey) bool {
 	group := m.Group(s.group)
 	if group == nil {
-		return gs.topology.hasEnded(s.group) // a rebuilt map may lack it until a member returns
+		return true
 	}
 	if s.generation >= group.Generation { // a rebuilt map has missed the TAKEOVER
 		return false

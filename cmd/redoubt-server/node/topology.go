@@ -2,8 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,11 +13,6 @@ import (
 
 // errChanging is returned while the node is on its way from one cluster to another.
 var errChanging = replyError("ERR this node is joining or leaving a cluster, try again")
-
-// errRebuiltMeanwhile is returned for a change that the old metadata group has committed, when the
-// node has the map of a rebuilt one. That may have missed the change, and never hear of it.
-var errRebuiltMeanwhile = fmt.Errorf("%w: the metadata group has just been rebuilt, try again",
-	metaraft.ErrUnknownOutcome)
 
 // topology is the cluster as this node knows it. It outlives the metadata group's
 // member, which is another one after the node has joined or left a cluster.
@@ -36,8 +29,7 @@ type topology struct {
 	mu      sync.Mutex // guards what follows
 	member  *metaraft.Member
 	changed chan struct{}
-	missed  []slotmap.GroupID // groups of which a rebuilt metadata group has not heard yet
-	blocked bool              // no changes now: the node is changing clusters
+	blocked bool // no changes now: the node is changing clusters
 	// refusesJoins: no node is added, since this one is leaving, and may be its whole cluster.
 	refusesJoins bool
 	joins        int           // changes under way that add a node
@@ -78,12 +70,6 @@ func (t *topology) show(m *slotmap.Map) {
 		return // of a cluster this node has left, or older
 	}
 	t.onNewer(old, m)
-	if m.LacksVersion(old.Version) {
-		for _, g := range old.Groups() {
-			t.missed = append(t.missed, g.ID)
-		}
-	}
-	t.missed = slices.DeleteFunc(t.missed, func(id slotmap.GroupID) bool { return m.Group(id) != nil })
 	t.current.Store(m)
 	close(t.changed)
 	t.changed = make(chan struct{})
@@ -96,35 +82,6 @@ func (t *topology) withMap(f func(*slotmap.Map)) {
 	f(t.current.Load())
 }
 
-// hasEnded reports whether a group no longer exists. A group that a rebuilt metadata group has only
-// missed has not ended: it is added again when its first member returns, and then needs the other
-// members' votes. Nor has an awaited one. A group that has ended in a rebuilt map can still be
-// brought back by a member that the map has missed (mayComeBack).
-func (t *topology) hasEnded(id slotmap.GroupID) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	m := t.current.Load()
-	return m.Group(id) == nil && !m.IsAwaited(id) && !slices.Contains(t.missed, id)
-}
-
-// lacksThisNode reports whether m comes from a rebuild that has missed now, this node's map, and
-// therefore lacks this node's present incarnation or lists it in another group. It is false if the
-// node has been forgotten since: it would serve its old keys until its return is refused.
-func (t *topology) lacksThisNode(now, m *slotmap.Map) bool {
-	me := t.identity.Record()
-	if now.ClusterID != m.ClusterID || now.Version >= m.Version || !m.LacksVersion(now.Version) {
-		return false
-	}
-	mine, listed := now.ByServerID(me.ServerID()), m.ByServerID(me.ServerID())
-	if mine == nil || m.HasForgotten(mine, now.Version) {
-		return false
-	}
-	if mine.Group == "" { // it is leaving, and only stays for groups that need it
-		return listed == nil && len(now.NeededBy(me.Node)) > 0
-	}
-	return listed == nil || listed.Group != mine.Group
-}
-
 // replace makes m the current map whatever was shown before: the node has changed
 // clusters.
 func (t *topology) replace(m *slotmap.Map) {
@@ -132,7 +89,6 @@ func (t *topology) replace(m *slotmap.Map) {
 	defer t.mu.Unlock()
 	t.current.Store(m)
 	t.first.Store(m)
-	t.missed = nil
 	close(t.changed)
 	t.changed = make(chan struct{})
 }
@@ -255,9 +211,6 @@ func (t *topology) commit(
 		return nil, err
 	}
 	t.show(m)
-	if now := t.Map(); now.ClusterID == m.ClusterID && now.MetaGroup() != m.MetaGroup() {
-		return nil, errRebuiltMeanwhile
-	}
 	return m, nil
 }
 

@@ -79,9 +79,6 @@ func (f *fakeAdmin) Replicate(_ context.Context, id slotmap.NodeID) error {
 func (f *fakeAdmin) Failover(_ context.Context, mode FailoverMode) error {
 	return f.note("failover %d", mode)
 }
-func (f *fakeAdmin) RebuildMetadata(context.Context, bool) error {
-	return f.note("rebuild-metadata")
-}
 func (f *fakeAdmin) Reset(_ context.Context, hard bool) error { return f.note("reset %v", hard) }
 func (f *fakeAdmin) AddSlots(_ context.Context, r []slotmap.Range) error {
 	return f.note("add %v", r)

@@ -35,11 +35,6 @@ func memberCommands() []Command {
 			Summary:    "Makes this replica the master of its group",
 			Complexity: "O(1)",
 		}},
-		{Run: (*Handler).rebuildMetadata, Spec: &command.Spec{
-			Name: "rebuild-metadata", Arity: -2, Flags: flagsChange, Since: "7.0.0",
-			Summary:    "Begin the metadata group anew when its majority is gone for good",
-			Complexity: "O(N) where N is the number of known nodes",
-		}},
 		{Run: (*Handler).reset, Spec: &command.Spec{
 			Name: "reset", Arity: -2, Flags: command.Admin | command.NoScript | command.Stale,
 			Since:      "3.0.0",
@@ -197,15 +192,6 @@ func (v *view) refuseFailover(mode FailoverMode) string {
 		return ErrFailoverDown
 	}
 	return ""
-}
-
-func (h *Handler) rebuildMetadata(ctx context.Context, args [][]byte, w *resp.Writer) {
-	force := len(args) == 3 && command.EqualFold(args[2], "FORCE")
-	if len(args) > 2 && !force {
-		w.Error(resp.ErrSyntax)
-		return
-	}
-	answer(w, h.node.Admin.RebuildMetadata(ctx, force))
 }
 
 func (h *Handler) reset(ctx context.Context, args [][]byte, w *resp.Writer) {

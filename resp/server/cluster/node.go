@@ -65,9 +65,6 @@ type Membership interface {
 	Replicate(ctx context.Context, master slotmap.NodeID) error
 	Failover(ctx context.Context, mode FailoverMode) error
 	Reset(ctx context.Context, hard bool) error
-	// RebuildMetadata begins the metadata group anew, with this node, when its majority is gone for
-	// good.
-	RebuildMetadata(ctx context.Context, force bool) error
 }
 
 // FailoverMode is the argument of CLUSTER FAILOVER.

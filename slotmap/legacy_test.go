@@ -41,54 +41,6 @@ func TestReturn(t *testing.T) {
 	}
 }
 
-// A slot may have migrated from the rebuild that ends its migration until the map's next step with
-// it. A further rebuild changes neither answer.
-func TestMayHaveMigrated(t *testing.T) {
-	seven := []slotmap.Range{{Start: 7, End: 7}}
-	first := applyAll(t, startMap(), addNode("n1"), addNode("n2"),
-		slotmap.AssignSlots("gn1", []slotmap.Range{{Start: 7, End: 8}}))
-	moving := applyAll(t, first, slotmap.RaiseLevel(slotmap.LevelSecond, first.Version),
-		slotmap.BeginMigrations(slotmap.Migration{ID: "m", Slots: seven, From: "gn1", To: "gn2"}))
-	rebuilt := moving.Rebuilt(moving, 0, 1)
-	retaken := applyAll(t, rebuilt, slotmap.RetakeSlots("gn1", seven, rebuilt.SlotEpoch(7)+1, false))
-	for name, c := range map[string]struct {
-		m    *slotmap.Map
-		want bool
-	}{
-		"moving":           {moving, false},
-		"rebuilt":          {rebuilt, true},
-		"rebuilt twice":    {rebuilt.Rebuilt(rebuilt, 0, 1), true},
-		"retaken":          {retaken, false},
-		"retaken, rebuilt": {retaken.Rebuilt(retaken, 0, 1), false},
-	} {
-		if c.m.MayHaveMigrated(7) != c.want || c.m.MayHaveMigrated(8) {
-			t.Errorf("%s: %t, and %t for a slot that stays", name, c.m.MayHaveMigrated(7),
-				c.m.MayHaveMigrated(8))
-		}
-	}
-}
-
-// A map that comes from nodes that were forgotten is not for those who had forgotten them.
-func TestByForgotten(t *testing.T) {
-	old := applyAll(t, startMap(), addNode("n1"), addNode("n2"))
-	forgot := applyAll(t, old, slotmap.SetLeaving("n2"), slotmap.RemoveNode("n2"))
-	later := applyAll(t, old, addNode("n3"))
-	forced := applyAll(t, old.Rebuilt(old, 0, 1, "n2"), addNode("n4"))
-	for now, want := range map[*slotmap.Map]bool{
-		old: false, forgot: true, later: false, forced: false,
-	} {
-		if forced.ByForgotten(now) != want {
-			t.Errorf("version %d: not %v", now.Version, want)
-		}
-	}
-	if old.Rebuilt(old, 0, 1, "n2", "n1").ByForgotten(forgot) {
-		t.Error("one of those who began it is still a node")
-	}
-	if applyAll(t, forced, slotmap.SetLeaving("n2"), slotmap.RemoveNode("n2")).ByForgotten(later) {
-		t.Error("only the rebuilt side has forgotten the one who began it")
-	}
-}
-
 // The first to return of a group that a rebuilt metadata group has not heard of is neither its
 // leader nor the member that it was rebuilt from. These may never come: the map is sound without
 // them, and shows the leader as soon as that says so, in whatever term it has been leading.

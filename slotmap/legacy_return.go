@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// How a node returns to a rebuilt map that has missed its join, its new incarnation or its move to
-// another group. rebuild.go says who may return, and why.
+// How a node of release 0.2.0 returns to a rebuilt map that has missed its join, its new
+// incarnation or its move to another group. Nothing here may change: see legacy.go.
 //
 // A return that moves a node can leave the group that the map had it in without members, which
 // takes that group out of the map. Usually its present members bring it back when they return, and
 // it is awaited until then. Where none may do so, the node is not moved (mustStayForTakeover).
 
-// ReturnNode makes the change that enters a node into the rebuilt map as m, the node's own map, has
+// ReturnNode enters a node into the rebuilt map as the node's own map, m, has
 // it. If the rebuilt map lists another incarnation, that is replaced. If it lists the node in
 // another group, the node moves (see moveBack for the exceptions). The change fails with ErrNoNode
 // if the node is missing because it was forgotten: the rebuilt map descends from m, or has removed
@@ -22,22 +22,6 @@ import (
 // The change may arrive late, after the node has returned and then changed its group or lost its
 // disk. So it records the node's group and incarnation in the rebuilt map. If either has changed it
 // has no effect, and fails with ErrVersion if the incarnation is not that of m.
-func (m *Map) ReturnNode(id NodeID, rebuilt *Map) Change {
-	c := Change{Kind: KindReturnNode, Node: m.Node(id), Version: m.Version}
-	if listed := rebuilt.Node(id); listed != nil {
-		c.Old, c.To = listed.Incarnation, listed.Group
-	}
-	if c.Node.Group == "" { // see returnLeaving
-		c.NeededBy = m.NeededBy(id)
-		return c
-	}
-	c.Joiner = &Joiner{Group: *m.GroupOf(id), Epoch: m.Epoch, Fence: m.Fence}
-	if c.To != c.Joiner.Group.ID {
-		c.Left = m.Group(c.To)
-	}
-	return c
-}
-
 func applyReturnNode(d *draft, c Change) error {
 	leaving := len(c.NeededBy) > 0
 	if c.Node == nil || c.Node.ID == "" || !leaving && (c.Joiner == nil || c.Joiner.Group.ID == "") {
@@ -179,14 +163,6 @@ func (d *draft) mustStayForTakeover(n *Node, left *Group) bool {
 func (m *Map) isUnmoved(id NodeID) bool {
 	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
 		return slices.Contains(r.Unmoved, id)
-	})
-}
-
-// IsAwaited reports whether a group is missing only because the members that a rebuilt map had
-// listed have returned to other groups. Its present members may yet return.
-func (m *Map) IsAwaited(id GroupID) bool {
-	return slices.ContainsFunc(m.rebuilds, func(r Rebuild) bool {
-		return slices.Contains(r.Awaited, id)
 	})
 }
 
