@@ -343,3 +343,25 @@ func describeMembers(g cluster.GroupStatus, hostOf func(slotmap.NodeID) int) (te
 	}
 	return text
 }
+
+// reshaper is an operator who sends each node what it is likely to accept.
+type reshaper struct {
+	*Nemesis
+	rng     *rand.Rand
+	writers *keyWriters
+}
+
+func (r reshaper) upTo(d time.Duration) time.Duration {
+	return time.Duration(r.rng.Int64N(int64(d))).Round(time.Millisecond)
+}
+
+// pick draws a host, and another one that is in the cluster; -1 if there is none.
+func (r reshaper) pick(hosts []int) (h, other int) {
+	order := r.rng.Perm(len(hosts))
+	for _, i := range order[1:] {
+		if r.c.Node(hosts[i]).Map().ClusterID == r.home {
+			return hosts[order[0]], hosts[i]
+		}
+	}
+	return hosts[order[0]], -1
+}

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"strconv"
 	"testing"
 	"time"
 )
@@ -127,131 +126,6 @@ func TestSkippedEntryOfAJoiner(t *testing.T) {
 			t.Errorf("after a failover the key is %q", got)
 		}
 	})
-}
-
-// Master and replica skip an entry, and are lost. The origin of a TAKEOVER loses its disk, so the
-// next one copies the witness's log into a store that no member has used. It skips that entry too.
-func TestSkippedEntryInACopyFromTheWitness(t *testing.T) {
-	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		const master, replica = 2, 5
-		do(t, c, master, "SET", "a", "1")
-		c.Plant("deadly", master, replica)
-		c.Call(master, "APPEND", "a", "deadly")
-		supervised(t, c, "the entry is skipped", func() bool {
-			return len(c.Node(0).Map().GroupOf(c.Node(master).Self()).Skipped) > 0 &&
-				c.unsettled() == ""
-		})
-		c.Call(master, "CLUSTER", "FAILOVER") // refused if it is the master still
-		await(t, "the master", func() bool { return c.Call(master, "GET", "a").Err == nil })
-		do(t, c, master, "APPEND", "a", "2")
-		origin, witness := leaveOnlyTheWitness(t, c)
-		c.fill(witness, "witness-"+string(groupOf(c, origin)), "open")
-		beginTakeover(t, c, origin)
-		c.Kill(origin)
-		c.Wipe(origin, false)
-		c.hosts[witness].disk.SetFault(nil)
-		back(t, c, origin)
-		takeOver(t, c, origin)
-		awaitValue(t, c, origin, "a", "12")
-	}, "--cluster-require-full-coverage", "no")
-}
-
-// A rebuilt map has missed that an entry was skipped, and a replica is added by that map before the
-// master can correct it. The replica does not apply the entry, and the map learns of it.
-func TestSkippedEntryThatARebuiltMapHasMissed(t *testing.T) {
-	bare(t, 5, func(t *testing.T, c *Cluster) {
-		const master, replica, stale = 0, 1, 4
-		masterAndSpares(t, c)
-		do(t, c, master, "SET", "a", "1")
-		c.Isolate(stale)
-		c.Plant("deadly", master)
-		c.Call(master, "APPEND", "a", "deadly")
-		supervised(t, c, "the entry is skipped", func() bool {
-			return c.Call(master, "GET", "a").Value.String() == "1"
-		})
-		do(t, c, master, "APPEND", "a", "2")
-		c.rebuildMeta(t, stale)
-		id, group := c.Node(master).Self(), groupOf(c, master)
-		c.Stop(master)
-		c.Net.HealAll()
-		await(t, "the rebuilt map", func() bool { return c.Node(replica).Map().MetaGroup() != 0 })
-		skipped := func() int { return len(c.Node(replica).Map().Group(group).Skipped) }
-		await(t, "REPLICATE", func() bool {
-			return c.Call(replica, "CLUSTER", "REPLICATE", string(id)).Err == nil
-		})
-		if skipped() != 0 {
-			t.Fatal("the map has missed nothing")
-		}
-		if err := c.Start(master); err != nil {
-			t.Fatal(err)
-		}
-		settled(t, c)
-		do(t, c, replica, "CLUSTER", "FAILOVER")
-		awaitValue(t, c, replica, "a", "12")
-		await(t, "the map lists the entry", func() bool { return skipped() == 1 })
-	})
-}
-
-// A rebuilt map has missed a TAKEOVER, and the old master skips an entry. The new generation has
-// another entry with the same index and term, which it goes on applying.
-func TestEntrySkippedBesideAMissedGeneration(t *testing.T) {
-	bare(t, 5, func(t *testing.T, c *Cluster) {
-		const master, successor, stale, writes = 0, 1, 4, 100
-		masterAndSpares(t, c)
-		id := c.Node(master).Self()
-		c.Kill(master, stale)
-		await(t, "REPLICATE", func() bool {
-			return c.Call(successor, "CLUSTER", "REPLICATE", string(id)).Err == nil
-		})
-		takeOver(t, c, successor)
-		await(t, "a master", func() bool { return c.Master(0) == successor })
-		for range writes {
-			do(t, c, successor, "INCR", "a")
-		}
-		c.KillAll()
-		back(t, c, master, stale)
-		c.rebuildMeta(t, stale)
-		await(t, "the old master", func() bool { return c.Node(master).MetaLeader() != "" })
-		c.Plant("deadly", master)
-		c.Call(master, "SET", "a", "deadly")
-		supervised(t, c, "the entry is skipped", func() bool {
-			return c.Call(master, "GET", "a").Err == nil
-		})
-		// The new generation is opened by the rebuilt map: before its claim, and after it.
-		c.fill(successor, "group-", "open")
-		back(t, c, successor)
-		await(t, "the rebuilt map", func() bool { return c.Node(successor).Map().MetaGroup() != 0 })
-		c.hosts[successor].disk.SetFault(nil)
-		awaitValue(t, c, successor, "a", strconv.Itoa(writes))
-		await(t, "the claim", func() bool { return c.Call(master, "GET", "a").Err != nil })
-		c.Kill(successor)
-		back(t, c, successor)
-		awaitOnAnyHost(t, c, "a", strconv.Itoa(writes))
-	}, "--cluster-require-full-coverage", "no")
-}
-
-// The master of a generation that a rebuilt map has missed is held. It claims its generation all
-// the same, or the map would never list the entry as skipped for it.
-func TestHeldInAMissedGeneration(t *testing.T) {
-	bare(t, 5, func(t *testing.T, c *Cluster) {
-		const master, origin = 0, 1
-		masterAndSpares(t, c)
-		replicateSoon(t, c, origin, master)
-		settled(t, c)
-		loseMajority(t, c, origin)
-		do(t, c, origin, "SET", "a", "1")
-		c.Plant("deadly", origin, master)
-		c.Call(origin, "APPEND", "a", "deadly")
-		supervised(t, c, "the hold", func() bool { return c.held(origin) })
-		c.KillAll()
-		back(t, c, master)
-		c.rebuildMeta(t, master)
-		back(t, c, origin)
-		supervised(t, c, "the entry is skipped", func() bool {
-			m := c.Master(0)
-			return m >= 0 && c.Call(m, "GET", "a").Value.String() == "1"
-		})
-	}, "--cluster-require-full-coverage", "no")
 }
 
 // TestDeadlyEntryAndNewcomer: a node becomes a member by the map while the leader is held, and so

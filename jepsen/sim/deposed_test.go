@@ -175,3 +175,14 @@ func (c *Cluster) votesIn(host int, group slotmap.GroupID) bool {
 		})
 	})
 }
+
+// isolateUntilReplaced is isolateUntilFailed, and waits until the host has no vote in the metadata
+// group, which can then lose another node.
+func isolateUntilReplaced(t *testing.T, c *Cluster, h, other int) {
+	t.Helper()
+	isolateUntilFailed(t, c, h, other)
+	await(t, "another node has its vote", func() bool {
+		voters := c.Node(other).MetaVoters()
+		return len(voters)%2 == 1 && !slices.Contains(voters, c.Node(h).Self())
+	})
+}

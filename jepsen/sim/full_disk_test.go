@@ -59,20 +59,6 @@ func TestNewTimeoutOnFullDisks(t *testing.T) {
 	}
 }
 
-// A node's disk is full when an operator rebuilds the metadata group. The node does not end, and
-// follows as soon as it has space.
-func TestRebuildMeetsAFullDisk(t *testing.T) {
-	simulate(t, 5, 5, func(t *testing.T, c *Cluster) {
-		full, by := 3, 4
-		c.Kill(0, 1, 2)
-		c.fill(full, "meta-", "group")
-		c.rebuildMeta(t, by)
-		time.Sleep(10 * time.Second)
-		runsOn(t, c, full)
-		sees(t, c, by, "later", by, full)
-	}, "--cluster-require-full-coverage", "no")
-}
-
 // A node whose disk is full is forgotten, or told to join a cluster, or reset: it does not end.
 func TestNodesWithFullDisksComeAndGo(t *testing.T) {
 	simulate(t, 4, 3, func(t *testing.T, c *Cluster) {

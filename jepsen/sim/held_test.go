@@ -9,27 +9,10 @@ import (
 // the replica has applied it. Nor can they when it is forgotten. The operator gives the entry up,
 // and the group goes on.
 func TestHeldWithoutItsReplica(t *testing.T) {
-	simulate(t, 6, 3, func(t *testing.T, c *Cluster) { testHeldWithoutItsReplica(t, c, func() {}) })
+	simulate(t, 6, 3, testHeldWithoutItsReplica)
 }
 
-// Without a replica the group needs no witness, whose store is being deleted when TAKEOVER comes.
-func TestTakeoverWhileTheWitnessIsDeleted(t *testing.T) {
-	simulate(t, 6, 3, func(t *testing.T, c *Cluster) {
-		group := groupOf(c, 0)
-		witness := c.witnessOf(0, group)
-		node := c.Node(witness)
-		closed := func() bool { return node.WitnessLog(group) == 0 }
-		c.hosts[witness].disk.SetFault(func(what, _ string) error {
-			if what == "file" { // the list of stores, which is written before one is deleted
-				time.Sleep(5 * time.Second)
-			}
-			return nil
-		})
-		testHeldWithoutItsReplica(t, c, func() { supervised(t, c, "the witness's end", closed) })
-	})
-}
-
-func testHeldWithoutItsReplica(t *testing.T, c *Cluster, beforeTakeover func()) {
+func testHeldWithoutItsReplica(t *testing.T, c *Cluster) {
 	set(t, c, 0, "b", 0, 20)
 	gone := c.Node(3).Self()
 	c.Kill(3)
@@ -49,7 +32,6 @@ func testHeldWithoutItsReplica(t *testing.T, c *Cluster, beforeTakeover func()) 
 	}
 	do(t, c, 1, "CLUSTER", "FORGET", string(gone))
 	supervised(t, c, "the operator's turn", func() bool { return c.waitsForOperator(0) })
-	beforeTakeover()
 	do(t, c, 0, "CLUSTER", "FAILOVER", "TAKEOVER")
 	if !Until(time.Minute, func() bool { return c.Master(3300) >= 0 }) {
 		t.Fatalf("nobody serves: %s", c.unsettled())

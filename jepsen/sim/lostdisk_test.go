@@ -912,3 +912,27 @@ func TestTakeoverOfAGroupThatWasNeverLed(t *testing.T) {
 		do(t, c, added, "CLUSTER", "FAILOVER", "TAKEOVER")
 	})
 }
+
+// copyOutOfReach adds a host that has the files of another one, and no link to it.
+func copyOutOfReach(t *testing.T, c *Cluster, of int) int {
+	t.Helper()
+	do(t, c, of, "CLUSTER", "SAVECONFIG")
+	i := len(c.hosts)
+	c.addHost(i, c.hosts[0].args)
+	c.hosts[i].spare, c.hosts[i].disk = true, c.hosts[of].disk.Copy()
+	c.Net.CutBoth(c.Name(i), c.Name(of))
+	return i
+}
+
+// loseMajority kills the master and the witness of the group of a replica, which then takes over.
+// It returns who was killed.
+func loseMajority(t *testing.T, c *Cluster, replica int) (master, witness int) {
+	t.Helper()
+	// the witness's host may be a master
+	do(t, c, replica, "CONFIG", "SET", "cluster-require-full-coverage", "no")
+	group := c.Node(replica).Map().GroupOf(c.Node(replica).Self())
+	master, witness = c.hostOf(group.Leader), c.hostOf(group.Witness)
+	c.Kill(master, witness)
+	takeOver(t, c, replica)
+	return master, witness
+}

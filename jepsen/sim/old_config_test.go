@@ -190,3 +190,15 @@ func TestOldConfigFileGivesNoMajorityToADeposedMaster(t *testing.T) {
 		}
 	})
 }
+
+// takeOverAlone is what an operator does with the one that is left of two nodes.
+func takeOverAlone(t *testing.T, c *Cluster, stays int) {
+	t.Helper()
+	if !Until(5*time.Second, func() bool {
+		return c.Node(stays).MetaLeader() == c.Node(stays).Self()
+	}) {
+		refused(t, c, stays, "REBUILD-METADATA", "CLUSTER", "FAILOVER", "TAKEOVER")
+		c.rebuildMeta(t, stays)
+	}
+	takeOver(t, c, stays)
+}

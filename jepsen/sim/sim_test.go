@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -331,4 +332,114 @@ func TestCatchUpBySnapshot(t *testing.T) {
 // firstSlot is the lowest slot of a host's group.
 func (c *Cluster) firstSlot(host int) uint16 {
 	return c.Node(host).Map().Ranges(groupOf(c, host))[0].Start
+}
+
+// mustKeep waits until keyOf(slot) is served with the value "kept".
+func mustKeep(t *testing.T, c *Cluster, slot uint16) {
+	t.Helper()
+	if !Until(time.Minute, func() bool {
+		h := c.Master(slot)
+		return h >= 0 && c.Call(h, "GET", keyOf(slot)).Value.String() == "kept"
+	}) {
+		t.Errorf("the slot is served by host %d", c.Master(slot))
+	}
+}
+
+// isolateUntilFailed cuts a host off, and waits until another one has it as failed. So the metadata
+// group has a leader again.
+func isolateUntilFailed(t *testing.T, c *Cluster, h, other int) {
+	t.Helper()
+	c.Isolate(h)
+	await(t, "the failure", func() bool { return c.Node(other).Map().Node(c.Node(h).Self()).Failed })
+}
+
+// replicateSoon repeats REPLICATE until it is accepted.
+func replicateSoon(t *testing.T, c *Cluster, h, master int) {
+	t.Helper()
+	await(t, "REPLICATE", func() bool {
+		return c.Call(h, "CLUSTER", "REPLICATE", string(c.Node(master).Self())).Err == nil
+	})
+}
+
+func (c *Cluster) names(hosts []int) (names []string) {
+	for _, h := range hosts {
+		names = append(names, c.Name(h))
+	}
+	return names
+}
+
+const rebuildMetadata = "REBUILD-METADATA"
+
+// metaVoters lists the hosts that vote in the metadata group.
+func (c *Cluster) metaVoters() (hosts []int) {
+	for _, id := range c.Node(metaLeader(c)).MetaVoters() {
+		hosts = append(hosts, c.hostOf(id))
+	}
+	return hosts
+}
+
+// rebuildMeta lets an operator rebuild the metadata group with a host, which may be the only one
+// that is left.
+func (c *Cluster) rebuildMeta(t *testing.T, host int) {
+	t.Helper()
+	var err error
+	if !Until(20*time.Second, func() bool {
+		r := c.Call(host, "CLUSTER", rebuildMetadata)
+		if answered(r, node.ErrCutOff) {
+			r = c.Call(host, "CLUSTER", rebuildMetadata, "FORCE")
+		}
+		err = r.Err
+		return err == nil
+	}) {
+		t.Fatalf("%s is refused: %v", rebuildMetadata, err)
+	}
+}
+
+// sees waits until hosts agree on a new user of the cluster: it can change again, and all hear of
+// it.
+func sees(t *testing.T, c *Cluster, by int, name string, hosts ...int) {
+	t.Helper()
+	var err error
+	if !Until(20*time.Second, func() bool {
+		err = c.Call(by, "ACL", "SETUSER", name, "on", "nopass", "~*", "+@all").Err
+		return err == nil
+	}) {
+		t.Errorf("the cluster does not change: %v", err)
+	}
+	if !Until(20*time.Second, func() bool {
+		return !slices.ContainsFunc(hosts, func(h int) bool {
+			return c.Call(h, "ACL", "GETUSER", name).Value.String() == ""
+		})
+	}) {
+		t.Errorf("hosts %v have not all heard of a change", hosts)
+	}
+}
+
+func takeOver(t *testing.T, c *Cluster, host int) {
+	t.Helper()
+	var err error
+	if !Until(20*time.Second, func() bool {
+		err = c.Call(host, "CLUSTER", "FAILOVER", "TAKEOVER").Err
+		return err == nil
+	}) {
+		t.Fatalf("TAKEOVER is refused: %v", err)
+	}
+}
+
+// await waits up to a minute for something to happen.
+func await(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	if !Until(time.Minute, done) {
+		t.Fatalf("%s: not within a minute", what)
+	}
+}
+
+// start brings hosts up and waits until all is well.
+func start(t *testing.T, c *Cluster, hosts ...int) {
+	t.Helper()
+	back(t, c, hosts...)
+	if err := c.Settle(time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	verify(t, c)
 }

@@ -432,3 +432,8 @@ func TestMasterIsForgottenBesideAStallingReplica(t *testing.T) {
 		}
 	})
 }
+
+// onlyReplica returns the host of the replica in a group of two members.
+func (c *Cluster) onlyReplica(g *slotmap.Group) int {
+	return c.hostOf(g.Members[1-slices.Index(g.Members, g.Leader)])
+}

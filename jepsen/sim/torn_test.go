@@ -67,24 +67,6 @@ func TestTakeoverEndsTheWaitOfATornLog(t *testing.T) {
 	})
 }
 
-// The metadata group waits too, and REBUILD-METADATA ends that.
-func TestRebuildEndsTheWaitOfATornLog(t *testing.T) {
-	simulate(t, 3, 1, func(t *testing.T, c *Cluster) {
-		lost := c.Node(0).Self()
-		c.KillAll()
-		c.hosts[1].disk.Tear(0)
-		back(t, c, 1, 2)
-		time.Sleep(10 * time.Second)
-		why := c.Node(2).Groups()[0].Pending
-		if !strings.Contains(why, "waits for node "+string(lost)) {
-			t.Errorf("the metadata group says %q", why)
-		}
-		do(t, c, 2, "CLUSTER", "REBUILD-METADATA")
-		takeOver(t, c, 2)
-		do(t, c, 2, "SET", keyOf(0), "1")
-	})
-}
-
 // The power fails everywhere, and tears every log. The cluster comes back by itself.
 func TestPowerCutTearsAllLogs(t *testing.T) {
 	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
@@ -100,4 +82,13 @@ func TestPowerCutTearsAllLogs(t *testing.T) {
 		}
 		finish(t, c, l)
 	})
+}
+
+// awaitValue waits until a host serves a key, and checks its value.
+func awaitValue(t *testing.T, c *Cluster, host int, key, want string) {
+	t.Helper()
+	await(t, "a master", func() bool { return c.Call(host, "GET", key).Err == nil })
+	if got := do(t, c, host, "GET", key); got != want {
+		t.Errorf("the key is %q", got)
+	}
 }

@@ -62,7 +62,7 @@ func TestFlushSlotsByAnOldMap(t *testing.T) {
 		}
 		meet(t, c, empty, 0)
 		together(t, c, 4, 0, 1, 2, empty)
-		owned := func(m *slotmap.Map) bool { return m.Owner(free.slots.Start) != "" }
+		owned := func(m *slotmap.Map) bool { return m.Owner(free) != "" }
 		unheardChange(t, c, empty, owned, "CLUSTER", "ADDSLOTS", number)
 		refused(t, c, empty, "was not run", "CLUSTER", "FLUSHSLOTS")
 		c.Net.HealAll()
@@ -140,4 +140,16 @@ func TestDelSlotsBehindAnEarlierOne(t *testing.T) {
 			t.Errorf("slot 7 is served by host %d, and the answer is %v", c.Master(7), err)
 		}
 	}, "--cluster-require-full-coverage", "no")
+}
+
+// freeSlot lets a host give its first slot back, and waits until all know that.
+func freeSlot(t *testing.T, c *Cluster, host int) (slot uint16, number string) {
+	t.Helper()
+	slot = c.firstSlot(host)
+	number = strconv.Itoa(int(slot))
+	do(t, c, host, "CLUSTER", "DELSLOTS", number)
+	await(t, "maps without an owner", func() bool {
+		return c.all(func(i int) bool { return c.Node(i).Map().Owner(slot) == "" })
+	})
+	return slot, number
 }

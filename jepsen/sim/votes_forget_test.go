@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // How long a forgotten member keeps its vote: see shardgroup/learners.go.
@@ -464,5 +466,13 @@ func TestForgottenVoteOutlastsAZoneBehindCutLinks(t *testing.T) {
 		if !c.votes(master, reached) {
 			t.Error("only the master and one replica vote")
 		}
+	})
+}
+
+// awaitNoFormer waits until, by a host's map, a group has let all its former members go.
+func awaitNoFormer(t *testing.T, c *Cluster, h int, id slotmap.GroupID) {
+	t.Helper()
+	await(t, "the group lets them go", func() bool {
+		return len(c.Node(h).Map().Group(id).Former) == 0
 	})
 }
