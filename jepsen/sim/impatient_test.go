@@ -18,11 +18,12 @@ import (
 // withDelays runs f on two masters with a replica each, whose disks and links take time.
 func withDelays(t *testing.T, f func(t *testing.T, c *Cluster, id func(int) string)) {
 	simulate(t, 4, 2, func(t *testing.T, c *Cluster) {
-		n := NewNemesis(c, &Schedule{})
-		for _, h := range n.hosts() {
-			n.setDisk(h, 3*time.Millisecond)
+		for i := range c.hosts {
+			c.slowDisk(i, 3*time.Millisecond)
+			for _, j := range c.allBut(i) {
+				c.Net.Delay(c.Name(i), c.Name(j), time.Millisecond)
+			}
 		}
-		n.delay(n.hosts(), n.hosts(), time.Millisecond)
 		time.Sleep(2 * time.Second)
 		f(t, c, func(h int) string { return string(c.Node(h).Self()) })
 	})
