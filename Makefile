@@ -36,22 +36,21 @@ lint: ; ./scripts/lint.sh
 # These tests bound allocations, processor time or the stack, all of which the race detector inflates.
 measuring = TestViewAllocatesNothing|TestLargeValuesStayCheap|TestTrimmingBesideSlowGroups|TestStackIsBounded|TestMemory$$
 race: build ; CGO_ENABLED=1 go test -race -timeout 30m -skip '$(measuring)' ./resp/... ./fsm/... ./shardgroup/... ./metaraft/... ./cmd/redoubt-server/... && $(raced)
-sim: ; go test -count=1 -timeout 30m ./jepsen/sim/...
-schedules: ; $(new_seed) $(long) ./jepsen/sim -run TestRandomSchedules -virtual 1h
+sim: ; go test -count=1 -timeout 30m ./jepsen/sim/... ./jepsen/scenarios/...
+schedules: ; $(new_seed) $(long) ./jepsen/sim/nemesis -run TestRandomSchedules -virtual 1h
 soak: soak-tests soak-steps soak-sim soak-stalls soak-real
 soak-tests: build deps
 	@$(tier) soak
-	$(long) ./jepsen/sim -run TestRandomSchedules -virtual 2h
-# Scale 10 selects the long forms. 25, 50 and 67 make about 200 seeds of the 8, 4 and 3 that those tests usually play.
+	$(long) ./jepsen/sim/nemesis -run TestRandomSchedules -virtual 2h
+# Scale 10 selects the long forms. 25 and 67 make about 200 seeds of the 8 and 3 that those tests usually play.
 soak-steps: build deps
 	REDOUBT_SCALE=10 $(long) ./jepsen/proc -run 'TestKillsDuringMigrations|TestRedisCLI/slots_on_the_move|TestHostile'
 	REDOUBT_SCALE=10 $(long) ./persistence -run TestEveryByte
-	REDOUBT_SCALE=10 $(long) ./jepsen/sim -run 'DuringMigrations|TestDeathBesideALastingFault|TestChangeBesideASlowHost|TestOneDiskIsLost'
-	REDOUBT_SCALE=25 $(long) ./jepsen/sim -run BesideADeposedLeader
-	REDOUBT_SCALE=50 $(long) ./jepsen/sim -run ThatARebuildMisses
-	REDOUBT_SCALE=67 $(long) ./jepsen/sim -run WithSlowCopies
+	REDOUBT_SCALE=10 $(long) ./jepsen/scenarios/... -run 'DuringMigrations|TestDeathBesideALastingFault|TestChangeBesideASlowHost|TestOneDiskIsLost'
+	REDOUBT_SCALE=25 $(long) ./jepsen/sim/nemesis -run BesideADeposedLeader
+	REDOUBT_SCALE=67 $(long) ./jepsen/sim/nemesis -run WithSlowCopies
 	$(raced)
-soak-sim: ; $(new_seed) $(long) ./jepsen/sim -run TestRandomSchedules -real $(or $(HOURS),1)h
+soak-sim: ; $(new_seed) $(long) ./jepsen/sim/nemesis -run TestRandomSchedules -real $(or $(HOURS),1)h
 soak-stalls: build ; ./bin/redoubt-jepsen stalls -hours $(or $(HOURS),1)
 soak-real: build deps ; ./bin/redoubt-jepsen all -hours $(or $(HOURS),1)
 suite: build deps ; ./jepsen/suite/run.sh $(UNITS)

@@ -15,7 +15,10 @@ const module = "github.com/redoubtdb/redoubt"
 var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential/reply",
 	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet",
 	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll", "jepsen/stall",
-	"cmd/redoubt-server/bind", "jepsen/tier"}
+	"cmd/redoubt-server/bind", "jepsen/tier",
+	"jepsen/scenarios/data", "jepsen/scenarios/failover", "jepsen/scenarios/membership",
+	"jepsen/scenarios/network", "jepsen/scenarios/recovery", "jepsen/scenarios/security",
+	"jepsen/scenarios/slots", "jepsen/scenarios/storage"}
 
 // rules name, per package, what it may import of this module; "..." ends a prefix.
 func rules() map[string][]string {
@@ -74,6 +77,8 @@ func rules() map[string][]string {
 		"jepsen/differential":     {},
 		"jepsen/differential/gen": {"jepsen/differential/reply"},
 		"jepsen/sim":              {"..."},
+		"jepsen/sim/nemesis":      {"..."},
+		"jepsen/sim/simtest":      {"..."},
 
 		"persistence": {"persistence/boltlog", "persistence/collector", "persistence/internal/disk",
 			"persistence/internal/raftstore", "persistence/wal"},

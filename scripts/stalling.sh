@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# go test with a scheduler that stalls goroutines: scripts/stalling.sh -count 20 -run Takeover ./jepsen/sim
+# go test with a scheduler that stalls goroutines: scripts/stalling.sh -count 20 -run Takeover ./jepsen/scenarios/recovery
 #
 # Go runs goroutines in nearly the same order each time, so a test that depends on that order fails
 # only on a busy machine, and rarely there. Here each goroutine of a synctest bubble gets a random

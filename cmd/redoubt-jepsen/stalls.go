@@ -28,7 +28,7 @@ type stalledTest struct {
 
 var stalledTests = []stalledTest{
 	{"shardgroup/replica", "TestLeadersComeAndGo", 3},
-	{"jepsen/sim", "TestRandomSchedules", 1},
+	{"jepsen/sim/nemesis", "TestRandomSchedules", 1},
 }
 
 // stalls plays each of stalledTests once, and then goes on for some hours.
@@ -138,7 +138,7 @@ func (r *stallRun) command(ctx context.Context, t stalledTest, seed uint64) *exe
 	cmd.Dir = filepath.Join(r.source, t.pkg)
 	cmd.Env = append(os.Environ(), "REDOUBT_SCALE=0", fmt.Sprint("REDOUBT_SEED=", seed),
 		"REDOUBT_LOG=")
-	if t.pkg == "jepsen/sim" { // it writes the logs of failures only
+	if t.pkg == "jepsen/sim/nemesis" { // it writes the logs of failures only
 		cmd.Env = append(cmd.Env, "REDOUBT_LOG="+filepath.Join(r.logs, "nodes"))
 	}
 	return cmd

@@ -19,7 +19,7 @@
 // The source is not touched: the compiler is given changed copies (go build -overlay).
 //
 // Some mistakes show too seldom among real processes. Their workload is "simulation": the random
-// schedules of jepsen/sim, in virtual time. For others there is a test that was written for them.
+// schedules of jepsen/sim/nemesis. For others there is a test that was written for them.
 // Their patch names its package and the test in place of workloads, and so shows that it can fail:
 //
 //	test: shardgroup/replica TestBlankMemberDoesNotVote
@@ -145,7 +145,8 @@ func parse(text string) (m Mutant, err error) {
 		case file == "" && isFaults:
 			m.Faults = faults
 		case file == "" && isWorkloads && workloads == Simulation:
-			m.Workloads, m.Package, m.Test = []string{Simulation}, "jepsen/sim", "TestRandomSchedules"
+			m.Workloads = []string{Simulation}
+			m.Package, m.Test = "jepsen/sim/nemesis", "TestRandomSchedules"
 		case file == "" && isTest:
 			m.Workloads = []string{OwnTest}
 			m.Package, m.Test, _ = strings.Cut(test, " ")

@@ -33,7 +33,7 @@ func crowdOnTheBus(t *testing.T, server string) {
 		"with a secret": {"--masterauth", "secret", "--user", "default", "on", "nopass", "~*", "+@all"},
 		"without":       nil,
 	} {
-		// TestStrangersOnEveryBus of jepsen/sim and TestStrangersMakeRoom of the bus have no secret
+		// TestStrangersOnEveryBus, a scenario, and TestStrangersMakeRoom of the bus have no secret
 		// either.
 		if args == nil && !tier.Long() {
 			continue

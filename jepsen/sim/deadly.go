@@ -18,32 +18,32 @@ type deadly struct {
 
 // Plant lets the process of each of the hosts die whenever it applies an entry that holds the text.
 func (c *Cluster) Plant(text string, hosts ...int) {
-	c.deadly.mu.Lock()
-	defer c.deadly.mu.Unlock()
-	if c.deadly.hosts == nil {
-		c.deadly.hosts = make(map[string][]int)
+	c.Deadly.mu.Lock()
+	defer c.Deadly.mu.Unlock()
+	if c.Deadly.hosts == nil {
+		c.Deadly.hosts = make(map[string][]int)
 	}
-	c.deadly.hosts[text] = hosts
+	c.Deadly.hosts[text] = hosts
 }
 
 // beforeApply is called on the goroutine that applies entries. If the process has to die it does
 // not return.
 func (c *Cluster) beforeApply(host int, entry []byte) {
-	if f := c.applying.Load(); f != nil && (*f)(host, entry) {
-		c.crash(host)
+	if f := c.Applying.Load(); f != nil && (*f)(host, entry) {
+		c.Crash(host)
 		runtime.Goexit()
 	}
-	if c.deadly.kills(host, entry) {
-		c.deadly.mu.Lock()
-		c.deadly.died = append(c.deadly.died, host)
-		c.deadly.mu.Unlock()
-		c.crash(host)
+	if c.Deadly.kills(host, entry) {
+		c.Deadly.mu.Lock()
+		c.Deadly.died = append(c.Deadly.died, host)
+		c.Deadly.mu.Unlock()
+		c.Crash(host)
 		runtime.Goexit()
 	}
 }
 
-// hasKilled reports whether a host's process has died at a planted entry since it was last asked.
-func (d *deadly) hasKilled(host int) bool {
+// HasKilled reports whether a host's process has died at a planted entry since it was last asked.
+func (d *deadly) HasKilled(host int) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	i := slices.Index(d.died, host)
@@ -64,23 +64,23 @@ func (d *deadly) kills(host int, entry []byte) bool {
 	return false
 }
 
-// disarm lets processes survive all planted entries, as more memory would.
-func (d *deadly) disarm() {
+// Disarm lets processes survive all planted entries, as more memory would.
+func (d *deadly) Disarm() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	clear(d.hosts)
 }
 
-// held reports whether the member on a host is held before an entry.
-func (c *Cluster) held(host int) bool { return c.pendingHas(host, "is held before") }
+// Held reports whether the member on a host is held before an entry.
+func (c *Cluster) Held(host int) bool { return c.PendingHas(host, "is held before") }
 
-// waitsForOperator reports whether that member is held before an entry that must not be skipped.
-func (c *Cluster) waitsForOperator(host int) bool {
-	return c.pendingHas(host, "may have been acknowledged")
+// WaitsForOperator reports whether that member is held before an entry that must not be skipped.
+func (c *Cluster) WaitsForOperator(host int) bool {
+	return c.PendingHas(host, "may have been acknowledged")
 }
 
-func (c *Cluster) pendingHas(host int, words string) bool {
-	n := c.hosts[host].node
+func (c *Cluster) PendingHas(host int, words string) bool {
+	n := c.Hosts[host].Node
 	return n != nil && strings.Contains(n.Unsettled(), words)
 }
 
@@ -90,13 +90,14 @@ const restartDelay = 100 * time.Millisecond
 // Supervise starts again whatever has died at a planted entry, as systemd would. It returns how
 // many had.
 func (c *Cluster) Supervise() (restarts int, err error) {
-	for i, h := range c.hosts {
-		for died := c.deadly.hasKilled(i) && h.node != nil; died; {
+	for i, h := range c.Hosts {
+		for died := c.Deadly.HasKilled(i) && h.Node != nil; died; {
 			c.Kill(i)
 			time.Sleep(restartDelay)
 			err := c.Start(i)
 			restarts++
-			died = err != nil && c.deadly.hasKilled(i) // again, and before the start had come to its end
+			// again, and before the start had come to its end
+			died = err != nil && c.Deadly.HasKilled(i)
 			if err != nil && !died {
 				return restarts, err
 			}

@@ -44,7 +44,7 @@ const keysPerWriter = 40
 // StartLedger starts n clients, after it has written the unchanged keys.
 func StartLedger(c *Cluster, n int, seed uint64) *Ledger {
 	l := &Ledger{cluster: c, stop: make(chan struct{})}
-	conn := client.NewCluster(c.Dial, c.formed(), trafficTimeout)
+	conn := client.NewCluster(c.Dial, c.Formed(), TrafficTimeout)
 	defer conn.Close()
 	var err error
 	if l.kept, err = keep(conn); err != nil {
@@ -54,7 +54,7 @@ func StartLedger(c *Cluster, n int, seed uint64) *Ledger {
 		rng := rand.New(rand.NewPCG(seed, uint64(i)))
 		l.wg.Go(func() { l.run(i, rng) })
 	}
-	c.loads = append(c.loads, l)
+	c.Loads = append(c.Loads, l)
 	return l
 }
 
@@ -65,10 +65,10 @@ func (l *Ledger) Stop() {
 }
 
 func (l *Ledger) run(id int, rng *rand.Rand) {
-	conn := client.NewCluster(l.cluster.Dial, l.cluster.formed(), trafficTimeout)
+	conn := client.NewCluster(l.cluster.Dial, l.cluster.Formed(), TrafficTimeout)
 	defer conn.Close()
 	mine, last := make([]*entry, keysPerWriter), time.Now()
-	for n := 0; l.cluster.pace.think(rng, l.stop); n++ {
+	for n := 0; l.cluster.Pace.Think(rng, l.stop); n++ {
 		i := rng.IntN(len(mine))
 		if mine[i] == nil {
 			mine[i] = l.open(fmt.Sprintf("ledger:%d:%d", id, n), i%2 == 0)
@@ -153,7 +153,7 @@ func (l *Ledger) Worst() time.Duration {
 // The cluster has to be whole.
 func (l *Ledger) Check() (wrong []string, keys int) {
 	l.Stop()
-	conn := client.NewCluster(l.cluster.Dial, l.cluster.formed(), requestTimeout)
+	conn := client.NewCluster(l.cluster.Dial, l.cluster.Formed(), RequestTimeout)
 	defer conn.Close()
 	for _, e := range l.keys {
 		got, err := e.read(conn)
@@ -193,3 +193,6 @@ func (e *entry) read(conn *client.Cluster) (int, error) {
 	}
 	return len(got), nil
 }
+
+// TrafficTimeout is how long a client of a Ledger, or of a schedule, waits for one answer.
+const TrafficTimeout = 3 * time.Second

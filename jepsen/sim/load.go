@@ -42,8 +42,8 @@ type written struct {
 	at  time.Time
 }
 
-// requestTimeout is how long a client waits for one answer.
-const requestTimeout = 8 * time.Second
+// RequestTimeout is how long a client waits for one answer.
+const RequestTimeout = 8 * time.Second
 
 // StartLoad starts n clients.
 func StartLoad(c *Cluster, n int, seed uint64) *Load {
@@ -54,16 +54,16 @@ func StartLoad(c *Cluster, n int, seed uint64) *Load {
 		rng := rand.New(rand.NewPCG(seed, uint64(i)))
 		l.wg.Go(func() { l.run(i, t, rng) })
 	}
-	c.loads = append(c.loads, l)
+	c.Loads = append(c.Loads, l)
 	return l
 }
 
 // run is one client.
 func (l *Load) run(id int, t *tally, rng *rand.Rand) {
-	c := client.NewCluster(l.cluster.Dial, l.cluster.formed(), requestTimeout)
+	c := client.NewCluster(l.cluster.Dial, l.cluster.Formed(), RequestTimeout)
 	defer c.Close()
 	last := time.Now()
-	for n := 0; l.cluster.pace.think(rng, l.stop); n++ {
+	for n := 0; l.cluster.Pace.Think(rng, l.stop); n++ {
 		if l.step(c, id, n, t) {
 			now := time.Now()
 			l.mu.Lock()
@@ -160,14 +160,14 @@ func (a Accounts) String() string {
 // Check reads everything back and compares. It is called after Stop, on a whole cluster.
 func (l *Load) Check() Accounts {
 	var a Accounts
-	c := client.NewCluster(l.cluster.Dial, l.cluster.formed(), requestTimeout)
+	c := client.NewCluster(l.cluster.Dial, l.cluster.Formed(), RequestTimeout)
 	defer c.Close()
 	for _, t := range l.tally {
 		a.Attempted += t.attempts
 		a.Acked += t.acked + len(t.keys)
 		a.Unknown += t.unknown
 		v, err := strconv.Atoi(read(c, t.counter))
-		if l.cluster.losses.cover(t.counter, l.began) {
+		if l.cluster.Losses.Cover(t.counter, l.began) {
 			v, err, t.wrong = t.acked, nil, nil // it may have gone back at any time
 		}
 		a.Wrong = append(a.Wrong, t.wrong...)
@@ -177,7 +177,7 @@ func (l *Load) Check() Accounts {
 		}
 		for _, w := range t.keys {
 			got := read(c, w.key)
-			if got != w.key && !(got == "" && l.cluster.losses.cover(w.key, w.at)) {
+			if got != w.key && !(got == "" && l.cluster.Losses.Cover(w.key, w.at)) {
 				a.Wrong = append(a.Wrong, fmt.Sprintf("%s was acknowledged and is %q", w.key, got))
 			}
 		}

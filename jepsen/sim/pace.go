@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// usualPace is the mean time that a client thinks where no schedule says otherwise.
-const usualPace = 10 * time.Millisecond
+// UsualPace is the mean time that a client thinks where no schedule says otherwise.
+const UsualPace = 10 * time.Millisecond
 
 // pace is how long the clients think between two operations. A schedule lets them be
 // slow most of the time, since virtual time passes the faster the less happens, and
@@ -18,10 +18,10 @@ type pace struct {
 	changed chan struct{} // closed at the next change
 }
 
-func newPace() *pace { return &pace{mean: usualPace, changed: make(chan struct{})} }
+func newPace() *pace { return &pace{mean: UsualPace, changed: make(chan struct{})} }
 
-// set changes the mean; clients that are thinking notice it.
-func (p *pace) set(mean time.Duration) {
+// Set changes the mean; clients that are thinking notice it.
+func (p *pace) Set(mean time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mean = mean
@@ -29,16 +29,16 @@ func (p *pace) set(mean time.Duration) {
 	p.changed = make(chan struct{})
 }
 
-func (p *pace) now() (time.Duration, <-chan struct{}) {
+func (p *pace) Now() (time.Duration, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mean, p.changed
 }
 
-// think waits until a client's next operation is due; false means that stop was closed.
-func (p *pace) think(rng *rand.Rand, stop <-chan struct{}) bool {
+// Think waits until a client's next operation is due; false means that stop was closed.
+func (p *pace) Think(rng *rand.Rand, stop <-chan struct{}) bool {
 	for {
-		mean, changed := p.now()
+		mean, changed := p.Now()
 		t := time.NewTimer(time.Duration(1 + rng.Int64N(2*int64(mean))))
 		select {
 		case <-stop:

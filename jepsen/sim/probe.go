@@ -10,19 +10,19 @@ import (
 // probe is how tests take part in the migrations of all nodes. Where nothing is set it does
 // nothing.
 type probe struct {
-	at       atomic.Pointer[func(shardgroup.MigrationStep)]
-	transfer atomic.Pointer[transfer]
-	robbed   atomic.Int32 // pieces whose keys a test has taken away
+	OnStep     atomic.Pointer[func(shardgroup.MigrationStep)]
+	OnTransfer atomic.Pointer[TransferFunc]
+	Robbed     atomic.Int32 // pieces whose keys a test has taken away
 }
 
-// transfer is shardgroup.MigrationProbe.Transfer.
-type transfer func(context.Context, func(context.Context) ([]byte, error)) ([]byte, error)
+// TransferFunc is shardgroup.MigrationProbe.Transfer.
+type TransferFunc func(context.Context, func(context.Context) ([]byte, error)) ([]byte, error)
 
 var _ shardgroup.MigrationProbe = &probe{}
 
 // At implements shardgroup.MigrationProbe.
 func (p *probe) At(s shardgroup.MigrationStep) {
-	if f := p.at.Load(); f != nil {
+	if f := p.OnStep.Load(); f != nil {
 		(*f)(s)
 	}
 }
@@ -31,7 +31,7 @@ func (p *probe) At(s shardgroup.MigrationStep) {
 func (p *probe) Transfer(
 	ctx context.Context, send func(context.Context) ([]byte, error),
 ) ([]byte, error) {
-	if f := p.transfer.Load(); f != nil {
+	if f := p.OnTransfer.Load(); f != nil {
 		return (*f)(ctx, send)
 	}
 	return send(ctx)

@@ -17,7 +17,7 @@ func (c *Cluster) SettleAround(limit time.Duration, meanwhile ...func()) error {
 		for _, f := range meanwhile {
 			f()
 		}
-		why = c.scattered()
+		why = c.Scattered()
 		return why == ""
 	}) {
 		return nil
@@ -25,30 +25,30 @@ func (c *Cluster) SettleAround(limit time.Duration, meanwhile ...func()) error {
 	return fmt.Errorf("sim: not settled after %v: %s", limit, why)
 }
 
-// scattered says what is not as it should be, "" when all is.
-func (c *Cluster) scattered() string {
-	if c.hosts[0].node == nil {
+// Scattered says what is not as it should be, "" when all is.
+func (c *Cluster) Scattered() string {
+	if c.Hosts[0].Node == nil {
 		return "host 0 is down"
 	}
-	m := c.hosts[0].node.Map()
+	m := c.Hosts[0].Node.Map()
 	members := 0
-	for i, h := range c.hosts {
-		if h.node == nil {
+	for i, h := range c.Hosts {
+		if h.Node == nil {
 			return fmt.Sprintf("host %d is down", i)
 		}
-		member := m.Node(h.node.Self())
+		member := m.Node(h.Node.Self())
 		switch {
 		case member == nil:
 			if why := c.apart(h, m); why != "" {
 				return fmt.Sprintf("host %d is not in the map of host 0, and %s", i, why)
 			}
 			continue
-		case member.ServerID() != h.node.ServerID():
-			return fmt.Sprintf("host %d is %s, and %s in the map of host 0", i, h.node.ServerID(),
+		case member.ServerID() != h.Node.ServerID():
+			return fmt.Sprintf("host %d is %s, and %s in the map of host 0", i, h.Node.ServerID(),
 				member.ServerID())
 		}
 		members++
-		if own := h.node.Map(); own.ClusterID != m.ClusterID || own.Version != m.Version {
+		if own := h.Node.Map(); own.ClusterID != m.ClusterID || own.Version != m.Version {
 			return fmt.Sprintf("host %d has version %d of the map, host 0 version %d", i,
 				own.Version, m.Version)
 		}
@@ -56,7 +56,7 @@ func (c *Cluster) scattered() string {
 			return fmt.Sprintf("host %d is shown as failed %v, leaving %v", i, member.Failed,
 				member.Leaving)
 		}
-		if why := h.node.Unsettled(); why != "" {
+		if why := h.Node.Unsettled(); why != "" {
 			return fmt.Sprintf("host %d: %s", i, why)
 		}
 	}
@@ -70,25 +70,25 @@ func (c *Cluster) scattered() string {
 }
 
 // apart says what is wrong with the cluster of a host that is not in the cluster of m.
-func (c *Cluster) apart(h *host, m *slotmap.Map) string {
-	own := h.node.Map()
+func (c *Cluster) apart(h *Host, m *slotmap.Map) string {
+	own := h.Node.Map()
 	for _, n := range own.Nodes() {
-		i := slices.IndexFunc(c.hosts, func(o *host) bool {
-			return o.node != nil && o.node.Self() == n.ID
+		i := slices.IndexFunc(c.Hosts, func(o *Host) bool {
+			return o.Node != nil && o.Node.Self() == n.ID
 		})
 		switch {
 		case m.Node(n.ID) != nil:
 			return "believes to be in a cluster with one who is"
-		case i < 0 || c.hosts[i].node.Map().ClusterID != own.ClusterID:
+		case i < 0 || c.Hosts[i].Node.Map().ClusterID != own.ClusterID:
 			return fmt.Sprintf("believes to be in a cluster with %s, which is not", n.ID)
 		}
 	}
 	return ""
 }
 
-// serviceKeys finds a key in the slots of each group.
-func (c *Cluster) serviceKeys() (keys []string) {
-	m := c.hosts[0].node.Map()
+// ServiceKeys finds a key in the slots of each group.
+func (c *Cluster) ServiceKeys() (keys []string) {
+	m := c.Hosts[0].Node.Map()
 	for _, g := range m.Groups() {
 		if m.Count(g.ID) == 0 {
 			continue

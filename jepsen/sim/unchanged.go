@@ -30,7 +30,7 @@ const (
 
 // keep writes the unchanged keys.
 func keep(c *client.Cluster) (all []unchangedKey, err error) {
-	life, soon := ms(unchangedLife), ms(shortLife)
+	life, soon := Ms(unchangedLife), Ms(shortLife)
 	for i := range unchangedSets {
 		s, h, z := fmt.Sprint("kept:s:", i), fmt.Sprint("kept:h:", i), fmt.Sprint("kept:z:", i)
 		x, gone := fmt.Sprint("kept:x:", i), fmt.Sprint("short:", i)
@@ -59,7 +59,7 @@ func keep(c *client.Cluster) (all []unchangedKey, err error) {
 	return all, nil
 }
 
-func ms(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
+func Ms(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
 
 // lookAt reads an unchanged key.
 func lookAt(c *client.Cluster, name string) (k unchangedKey, err error) {

@@ -92,7 +92,7 @@ func calledByTest() bool {
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers[:])])
 	for {
 		f, more := frames.Next()
-		if strings.HasSuffix(f.File, "_test.go") || strings.Contains(f.Function, "/jepsen/sim.") {
+		if strings.HasSuffix(f.File, "_test.go") || strings.Contains(f.Function, "/jepsen/sim") {
 			return true
 		}
 		if !more {

@@ -24,7 +24,7 @@ import (
 const listFile = "jepsen/tier/tiers.txt"
 
 // longest are begun first, so that the other packages run beside them.
-var longest = []string{"jepsen/sim", "jepsen/proc"}
+var longest = []string{"jepsen/proc", "jepsen/scenarios/membership"}
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {

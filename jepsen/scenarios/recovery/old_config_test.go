@@ -1,0 +1,193 @@
+package recovery
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/sim"
+	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
+)
+
+// The config file of the node with the only vote in the metadata group is lost, and an old copy is
+// put back, from before that group was rebuilt. The node does not remove what it has of the group.
+func TestOldConfigFileAfterARebuild(t *testing.T) {
+	simtest.Simulate(t, 2, 1, func(t *testing.T, c *sim.Cluster) {
+		stays := 0
+		if c.LeadsMeta(0) {
+			stays = 1
+		}
+		putBack := simtest.BackUpConfig(t, c, stays)
+		c.Kill(1 - stays)
+		simtest.RebuildMeta(t, c, stays)
+		if err := c.Start(1 - stays); err != nil {
+			t.Fatal(err)
+		}
+		simtest.Sees(t, c, stays, "before", 0, 1)
+		c.Kill(stays)
+		putBack()
+		if err := c.Start(stays); err != nil {
+			t.Fatal(err)
+		}
+		simtest.Sees(t, c, stays, "after", 0, 1)
+	})
+}
+
+// The same on the last node of a cluster, so that no peer can send the rebuilt map. The node finds
+// it in its data directory.
+func TestOldConfigFileOfTheLastNode(t *testing.T) {
+	simtest.Simulate(t, 2, 1, func(t *testing.T, c *sim.Cluster) {
+		stays := 0
+		if c.LeadsMeta(0) {
+			stays = 1
+		}
+		lost := c.Node(1 - stays).Self()
+		putBack := simtest.BackUpConfig(t, c, stays)
+		c.Kill(1 - stays)
+		takeOverAlone(t, c, stays)
+		simtest.Do(t, c, stays, "CLUSTER", "FORGET", string(lost))
+		simtest.Sees(t, c, stays, "before", stays)
+		c.Kill(stays)
+		putBack()
+		simtest.Restart(t, c, stays)
+		simtest.Sees(t, c, stays, "after", stays)
+		if m := c.Node(stays).Map(); m.User("before") == nil || m.Node(lost) != nil {
+			t.Error("the node goes by the map from before the rebuild")
+		}
+	})
+}
+
+// A copy of a replica's config file is from the time that a rebuild has missed. The node returns,
+// and later becomes the only member of another group. The old file does not take it out of that.
+func TestOldConfigFileDoesNotMoveAMaster(t *testing.T) {
+	simtest.Simulate(t, 5, 5, func(t *testing.T, c *sim.Cluster) {
+		const by, first, second, added = 0, 1, 2, 5
+		if err := c.AddSpares(1); err != nil {
+			t.Fatal(err)
+		}
+		slot, id := c.FirstSlot(second), sim.GroupOf(c, second)
+		simtest.Do(t, c, second, "SET", sim.KeyOf(slot), "kept")
+		simtest.IsolateUntilFailed(t, c, by, first)
+		simtest.Meet(t, c, added, first)
+		simtest.ReplicateSoon(t, c, added, first)
+		time.Sleep(5 * time.Second) // it has saved the map
+		putBack := simtest.BackUpConfig(t, c, added)
+		simtest.RebuildMeta(t, c, by)
+		c.Net.HealAll()
+		simtest.Await(t, "the return", func() bool { return c.Node(added).Map().MetaGroup() != 0 })
+		simtest.ReplicateSoon(t, c, added, second)
+		simtest.Await(t, "it is the master", func() bool {
+			c.Call(added, "CLUSTER", "FAILOVER")
+			return c.LeadsGroup(added, id)
+		})
+		simtest.ReplicateSoon(t, c, second, first)
+		simtest.Await(t, "it is the only member", func() bool {
+			g := c.Node(added).Map().Group(id)
+			return len(g.Members) == 1 && len(g.Former) == 0 && g.Witness == ""
+		})
+		c.Kill(added)
+		putBack()
+		simtest.Restart(t, c, added)
+		simtest.MustKeep(t, c, slot)
+	}, "--cluster-require-full-coverage", "no")
+}
+
+// An old config file has a password that was revoked since. Whoever logged in with it at the start
+// would stay logged in. The founder's file may be from when it had no peers to ask.
+func TestOldConfigFileHasARevokedPassword(t *testing.T) {
+	const founder = 0
+	withOldPassword := func(t *testing.T, c *sim.Cluster) {
+		simtest.Do(t, c, founder, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+		simtest.Do(t, c, founder, "ACL", "SETUSER", "u", "on", ">old")
+	}
+	grow := func(t *testing.T, c *sim.Cluster) {
+		simtest.Meet(t, c, 1, founder)
+		simtest.Meet(t, c, 2, founder)
+		simtest.Together(t, c, 3, c.AllBut()...)
+		simtest.Settled(t, c)
+	}
+	t.Run("the founder", func(t *testing.T) {
+		simtest.Bare(t, 3, func(t *testing.T, c *sim.Cluster) {
+			withOldPassword(t, c)
+			putBack := simtest.BackUpConfig(t, c, founder)
+			grow(t, c)
+			simtest.KillUntilFailed(t, c, founder)
+			simtest.Do(t, c, 1, "ACL", "SETUSER", "u", "resetpass", ">new")
+			putBack()
+			simtest.Restart(t, c, founder)
+			simtest.Refused(t, c, founder, "WRONGPASS", "AUTH", "u", "old")
+		})
+	})
+	t.Run("all nodes", func(t *testing.T) {
+		simtest.Bare(t, 3, func(t *testing.T, c *sim.Cluster) {
+			withOldPassword(t, c)
+			grow(t, c)
+			var putBack []func()
+			for h := range c.Hosts {
+				putBack = append(putBack, simtest.BackUpConfig(t, c, h))
+			}
+			simtest.Do(t, c, founder, "ACL", "SETUSER", "u", "resetpass", ">new")
+			c.KillAll()
+			for h := range c.Hosts {
+				putBack[h]()
+				simtest.Restart(t, c, h)
+				simtest.Refused(t, c, h, "WRONGPASS", "AUTH", "u", "old")
+			}
+		})
+	})
+}
+
+// A master is cut off, and does not notice: a long time-out stands for a pause here. Its replica
+// succeeds it, hands over, moves away and removes its copy. By an old config file that node would
+// be an empty member of the group again, and the two would be a majority.
+func TestOldConfigFileGivesNoMajorityToADeposedMaster(t *testing.T) {
+	simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
+		const deposed, other, moved, successor = 0, 1, 3, 4
+		id, key := sim.GroupOf(c, deposed), sim.KeyOf(0)
+		simtest.LeadWithLongTimeout(t, c, deposed)
+		simtest.Do(t, c, deposed, "SET", key, "old")
+		simtest.Do(t, c, moved, "CLUSTER", "SAVECONFIG")
+		putBack := simtest.BackUpConfig(t, c, moved)
+
+		simtest.IsolateUntilFailed(t, c, deposed, other)
+		simtest.ReplicateSoon(t, c, successor, moved)
+		simtest.Await(t, "the successor leads", func() bool {
+			c.Call(successor, "CLUSTER", "FAILOVER")
+			return c.LeadsGroup(successor, id)
+		})
+		simtest.ReplicateSoon(t, c, moved, other)
+		simtest.Await(t, "the copy is removed", func() bool {
+			names, err := c.Hosts[moved].Disk.GroupNames()
+			return err == nil && !slices.Contains(names, "group-"+string(id))
+		})
+		simtest.Do(t, c, successor, "SET", key, "new")
+
+		c.Kill(moved)
+		putBack()
+		c.Net.HealAll()
+		for _, h := range c.AllBut(deposed, moved) {
+			c.Net.CutBoth(c.Name(h), c.Name(deposed))
+			c.Net.CutBoth(c.Name(h), c.Name(moved))
+		}
+		simtest.Restart(t, c, moved)
+		if sim.Until(20*time.Second, func() bool {
+			return c.Call(deposed, "GET", key).Err == nil
+		}) {
+			t.Errorf("the deposed master answers GET with %q, and SET with %q",
+				simtest.Do(t, c, deposed, "GET", key),
+				simtest.Do(t, c, deposed, "SET", key, "lost"))
+		}
+	})
+}
+
+// takeOverAlone is what an operator does with the one that is left of two nodes.
+func takeOverAlone(t *testing.T, c *sim.Cluster, stays int) {
+	t.Helper()
+	if !sim.Until(5*time.Second, func() bool {
+		return c.Node(stays).MetaLeader() == c.Node(stays).Self()
+	}) {
+		simtest.Refused(t, c, stays, "REBUILD-METADATA", "CLUSTER", "FAILOVER", "TAKEOVER")
+		simtest.RebuildMeta(t, c, stays)
+	}
+	simtest.TakeOver(t, c, stays)
+}
