@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -62,31 +61,31 @@ func shownNothing(err error) bool {
 // errParts is returned when some of the parts have not come out as they should.
 var errParts = errors.New("not everything came out as it should")
 
-// all plays the short form, and then goes on by chance for some hours.
-func all(ctx context.Context, args []string, out, progress io.Writer) error {
-	f := flag.NewFlagSet("redoubt-jepsen all", flag.ContinueOnError)
-	f.SetOutput(progress)
-	hours := f.Float64("hours", 0, "go on with faults by chance for so long")
-	seed := f.Uint64("seed", uint64(time.Now().Unix()), "decides what happens in these hours")
-	dir := f.String("out", filepath.Join(resultsDir, "all"), "directory for the results")
-	server := f.String("server", "", "path of redoubt-server (default: beside this program)")
-	proxy := f.Bool("proxy", false, "join the nodes by a proxy (see redoubt-jepsen test -h)")
-	if err := f.Parse(args); err != nil {
-		return err
-	}
-	if f.NArg() > 0 {
-		return fmt.Errorf("%q is no flag", f.Arg(0))
-	}
+// allOptions are the flags of the command all.
+type allOptions struct {
+	Hours  float64
+	Seed   uint64
+	Dir    string // of the results
+	Server string
+	Proxy  bool
+}
+
+// commandFunc runs a command line of redoubt-jepsen.
+type commandFunc func(ctx context.Context, args []string, out, progress io.Writer) error
+
+// all plays the short form, and then goes on by chance for some hours. Each part is a command line
+// that people can repeat, and is given to run.
+func all(ctx context.Context, o allOptions, run commandFunc, out, progress io.Writer) error {
 	var failed error
 	play := func(name string, p part) {
 		if ctx.Err() != nil {
 			return
 		}
 		began := time.Now()
-		results := filepath.Join(*dir, name)
+		results := filepath.Join(o.Dir, name)
 		var said bytes.Buffer
-		given := slices.Concat(p.args[:1], []string{"-out", results, "-server", *server,
-			fmt.Sprintf("-proxy=%t", *proxy)}, p.args[1:])
+		given := slices.Concat(p.args[:1], []string{"-out", results, "-server", o.Server,
+			fmt.Sprintf("-proxy=%t", o.Proxy)}, p.args[1:])
 		err := run(ctx, given, &said, progress)
 		for n := 1; n < demoAttempts && shownNothing(err); n++ {
 			err = run(ctx, given, &said, progress)
@@ -108,9 +107,9 @@ func all(ctx context.Context, args []string, out, progress io.Writer) error {
 	for _, p := range shortParts(progress) {
 		play(p.args[0], p)
 	}
-	chance := rand.New(rand.NewPCG(*seed, 0))
+	chance := rand.New(rand.NewPCG(o.Seed, 0))
 	possible := slices.DeleteFunc(faultNames(), func(f string) bool { return missing(f) != nil })
-	for time.Since(began).Hours() < *hours && ctx.Err() == nil {
+	for time.Since(began).Hours() < o.Hours && ctx.Err() == nil {
 		// Named by the time, so that it does not overwrite what an earlier command has found.
 		play(byChance+time.Now().UTC().Format(dirTime), partByChance(chance, possible))
 	}

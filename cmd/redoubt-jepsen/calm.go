@@ -86,7 +86,7 @@ func unanswered(ops []check.Op, faults []fault, took time.Duration) []check.Find
 }
 
 // gaps finds messages that were lost between nodes while there was no fault.
-func (r *result) gaps(ops []check.Op) []check.Finding {
+func (r *playedRun) gaps(ops []check.Op) []check.Finding {
 	faults := r.disturbed()
 	return check.Gaps(ops, func(from, to time.Duration) bool {
 		return calm(from, to, faults, r.Took)

@@ -18,13 +18,13 @@ func demo(ctx context.Context, s *settings, out, progress io.Writer) error {
 	var err error // of Redoubt's run, whose findings count even if it was not finished
 	for _, system := range []system{redis, redoubt} {
 		s.system = system
-		var r *result
+		var r *playedRun
 		if r, err = play(ctx, s, progress); r == nil || err != nil && system == redis {
 			return fmt.Errorf("%v: %w", system, err)
 		}
 		sum := r.total()
 		sum.Name = system.String()
-		results, sums = append(results, r), append(sums, sum)
+		results, sums = append(results, r.result), append(sums, sum)
 	}
 	printAccounts(out, sums)
 	if sums[1].wrong() > 0 {
@@ -33,7 +33,7 @@ func demo(ctx context.Context, s *settings, out, progress io.Writer) error {
 	if sums[0].Lost == 0 && err == nil {
 		err = errNothingLost
 	}
-	if err := s.report(out, err, results...); err != nil {
+	if err := writeRun(out, s.out, s.again(), err, results...); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "Redis Cluster lost %d writes that it had acknowledged, Redoubt none.\n",

@@ -22,40 +22,6 @@ import (
 //  3. Its kinds are taken back, the last one first.
 //  4. All slots that clients use have to take a write, and the cluster has to come in order.
 
-// fault is something that was done to nodes.
-type fault struct {
-	Kind   string        `json:"kind"`
-	Target string        `json:"target"`
-	Proof  string        `json:"proof"`  // how it is known to have struck
-	Began  time.Duration `json:"began"`  // like all its times, since the run began
-	Ended  time.Duration `json:"ended"`  // when it was taken back
-	Served time.Duration `json:"served"` // when all nodes were in order again
-
-	// Recovery is how long after it was taken back all slots that clients use took a write.
-	Recovery time.Duration `json:"recovery,omitempty"`
-	// Writes is when they all had taken one in spite of it. It is 0 where that is not asked, since
-	// a group may be without a majority.
-	Writes time.Duration `json:"writes,omitempty"`
-	// Minority says which node has answered though it was cut off from its majority.
-	Minority string `json:"minority,omitempty"`
-
-	lastBegan time.Duration // of several kinds that happen together: when the last one began
-}
-
-// outage is how long it took until all slots took writes, from when the last kind began.
-func (f fault) outage() time.Duration { return f.Writes - max(f.Began, f.lastBegan) }
-
-func (f fault) String() string {
-	text := fmt.Sprintf("%s of %s from %.1f s to %.1f s (%s)",
-		f.Kind, f.Target, f.Began.Seconds(), f.Ended.Seconds(), f.Proof)
-	if f.Writes > 0 {
-		text += fmt.Sprintf("; all slots took writes within %.1f s", f.outage().Seconds())
-	} else if f.Recovery > 0 {
-		text += fmt.Sprintf("; all slots took writes %.1f s later", f.Recovery.Seconds())
-	}
-	return text + fmt.Sprintf("; all in order at %.1f s", f.Served.Seconds())
-}
-
 // Times of the schedule.
 const (
 	quiet         = 2 * time.Second // before each fault

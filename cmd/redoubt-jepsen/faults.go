@@ -65,6 +65,7 @@ func faultKinds() []faultKind {
 		memberFaults(), moveFaults())
 }
 
+// faultNames lists all kinds of faults.
 func faultNames() (names []string) {
 	for _, k := range faultKinds() {
 		names = append(names, k.name)

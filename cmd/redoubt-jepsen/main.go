@@ -31,12 +31,6 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
 
-// errWrong is returned when clients were told what cannot be; the details are printed by then.
-var errWrong = errors.New("the store has broken its promises")
-
-// errInterrupted is returned by what a signal has ended.
-var errInterrupted = errors.New("interrupted")
-
 func main() {
 	code, inside := 0, true
 	if needsNetwork(os.Args[1:]) {
@@ -109,9 +103,9 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 		}
 		return test(ctx, s, out, progress)
 	case "all":
-		return all(ctx, args[1:], out, progress)
+		return runAll(ctx, args[1:], out, progress)
 	case "stalls":
-		return stalls(ctx, args[1:], out, progress)
+		return runStalls(ctx, args[1:], out, progress)
 	case "check":
 		if len(args) == 2 && !asksForHelp(args[1]) {
 			return recheck(args[1], out)
@@ -124,7 +118,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 		fmt.Fprintln(out, config.VersionLine("jepsen"))
 		return nil
 	case "serve":
-		return serve(ctx, args[1:], out, progress)
+		return runServe(ctx, args[1:], out, progress)
 	}
 	fmt.Fprint(progress, usage)
 	if len(args) == 0 || slices.ContainsFunc(args, asksForHelp) {
@@ -135,4 +129,14 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 
 func asksForHelp(arg string) bool {
 	return slices.Contains([]string{"-h", "-help", "--help", "help"}, arg)
+}
+
+// repeat plays a run again whose results are in a directory.
+func repeat(ctx context.Context, dir string, out, progress io.Writer) error {
+	args, err := argsOf(dir)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(progress, commandLine(args))
+	return run(ctx, args, out, progress)
 }

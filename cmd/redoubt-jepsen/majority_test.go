@@ -48,3 +48,17 @@ func TestWhoIsInTheMinority(t *testing.T) {
 		}
 	}
 }
+
+func TestWhichFaultsOverlap(t *testing.T) {
+	for pair, can := range map[[2]string]bool{
+		{"leave", "wipe"}: false, {"wipe", "power"}: false, {"pause", "power"}: true,
+		{"kill", "pause"}: true, {"leave", "kill"}: true, {"pause", "failover"}: false,
+		{"kill-all", "pause"}: false, {"disk-stall", "power"}: false, {"kill", "kill"}: false,
+		{"damage", "wipe"}: false, {"damage", "pause"}: true, {"kill", "upgrade"}: false,
+		{"wipe:replica", "damage"}: false, {"kill:meta", "pause"}: true, {"pause", "kill:meta"}: false,
+	} {
+		if mayOverlap(pair[0], pair[1]) != can {
+			t.Errorf("%q can happen together: %t, want %t", pair, !can, can)
+		}
+	}
+}

@@ -6,12 +6,10 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
@@ -21,33 +19,6 @@ import (
 
 // errUnnoticed is returned when a planted mistake was not found.
 var errUnnoticed = errors.New("nobody has noticed some of the mistakes")
-
-// sighting is how a mutant was found.
-type sighting struct {
-	Mutant  string                   `json:"mutant"`
-	About   string                   `json:"about"`
-	Faults  string                   `json:"faults"`
-	By      map[string]time.Duration `json:"by"`              // when each workload noticed it
-	Alarm   bool                     `json:"alarm,omitempty"` // the nodes have shown it (alarms.go)
-	Problem string                   `json:"problem,omitempty"`
-	Missed  int                      `json:"missed,omitempty"` // runs before, which noticed nothing
-
-	Workloads []string `json:"workloads"` // that were played
-	Page      string   `json:"page"`      // with the details, beside the matrix
-}
-
-// Noticed reports whether anybody has found the mutant.
-func (s *sighting) Noticed() bool { return len(s.By) > 0 || s.Alarm }
-
-// unnoticed counts the mutants that nobody has found.
-func unnoticed(seen []*sighting) (n int) {
-	for _, s := range seen {
-		if !s.Noticed() {
-			n++
-		}
-	}
-	return n
-}
 
 // mutants runs servers with planted mistakes, one after the other, and prints which workload has
 // noticed which mistake, and how soon.
@@ -81,7 +52,7 @@ func mutants(ctx context.Context, s *settings, out, progress io.Writer) error {
 		return errors.New("this machine cannot have the faults that these mutants need")
 	}
 	printSightings(out, seen)
-	if err := errors.Join(err, s.reportMutants(out, seen)); err != nil {
+	if err := errors.Join(err, writeMutants(out, s.out, s.again(), seen)); err != nil {
 		return err
 	}
 	if unnoticed(seen) > 0 {
@@ -133,10 +104,10 @@ func (s *settings) tryMutant(
 		}
 		if r != nil {
 			r.Planted = m.About
-			found.search(r)
+			r.search(found)
 			found.dropIfLate(m.Within, r.Took)
 			err = writePage(filepath.Join(own.out, reportFile), commandLine(own.again()),
-				found.Problem, r)
+				found.Problem, r.result)
 		}
 		err = errors.Join(err, os.RemoveAll(filepath.Join(own.out, string(redoubt)+"-nodes")))
 		if err != nil || found.Noticed() {
@@ -159,7 +130,7 @@ func (s *settings) adjust(flags []string) error {
 }
 
 // search looks for the mistake in what a run has shown.
-func (s *sighting) search(r *result) {
+func (r *playedRun) search(s *sighting) {
 	for _, h := range r.histories {
 		if at, ok := noticed(h.Ops()); ok {
 			s.By[h.Workload.Name] = at
@@ -174,21 +145,6 @@ func (s *sighting) search(r *result) {
 	s.Alarm = slices.ContainsFunc(r.Findings, func(f check.Finding) bool {
 		return f.Name == alarmName
 	})
-}
-
-// dropIfLate counts a mistake as unnoticed if nobody has noticed it within a limit; 0 is no limit.
-// An alarm has no time of its own, so it gets that of the run's end.
-func (s *sighting) dropIfLate(within, took time.Duration) {
-	times := slices.Collect(maps.Values(s.By))
-	if s.Alarm {
-		times = append(times, took)
-	}
-	if within == 0 || len(times) == 0 || slices.Min(times) <= within {
-		return
-	}
-	s.Problem = fmt.Sprintf("It was noticed after %.1f s, and has to be within %v.",
-		slices.Min(times).Seconds(), within)
-	s.By, s.Alarm = nil, false
 }
 
 // build makes a server with mistakes, and has the runs of these settings use it.
@@ -236,66 +192,4 @@ func knownAt(ops []check.Op, t time.Duration) (known []check.Op) {
 		known = append(known, o)
 	}
 	return known
-}
-
-// reportMutants writes the matrix for people and for programs.
-func (s *settings) reportMutants(out io.Writer, seen []*sighting) error {
-	page := filepath.Join(s.out, "mutants.html")
-	command := commandLine(s.again())
-	printReport(out, page, command)
-	f, err := os.Create(page)
-	if err != nil {
-		return err
-	}
-	err = render(f, "mutants.html", struct {
-		Workloads []string
-		Seen      []*sighting
-		Command   string
-	}{played(seen), seen, command})
-	all := results{Date: time.Now().UTC(), Args: s.again(), Verdict: good}
-	if unnoticed(seen) > 0 {
-		all.Verdict = wrong
-	}
-	return errors.Join(err, f.Close(), writeJSON(filepath.Join(s.out, mutantsFile), seen),
-		writeJSON(filepath.Join(s.out, resultsFile), all))
-}
-
-// played returns the workloads that any of the mutants was tried with.
-func played(seen []*sighting) (workloads []string) {
-	for _, f := range seen {
-		workloads = append(workloads, f.Workloads...)
-	}
-	slices.Sort(workloads)
-	return slices.Compact(workloads)
-}
-
-// printSightings prints the matrix of mutants and workloads, with seconds. A dot is a workload that
-// has noticed nothing.
-func printSightings(out io.Writer, seen []*sighting) {
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "mistake\tfaults\t%s\tnodes\n", strings.Join(played(seen), "\t"))
-	for _, f := range seen {
-		fmt.Fprintf(w, "%s\t%s", f.Mutant, f.Faults)
-		for _, name := range played(seen) {
-			at, ok := f.By[name]
-			switch {
-			case ok:
-				fmt.Fprintf(w, "\t%.1f", at.Seconds())
-			case slices.Contains(f.Workloads, name):
-				fmt.Fprint(w, "\t·")
-			default:
-				fmt.Fprint(w, "\t")
-			}
-		}
-		fmt.Fprintf(w, "\t%s\n", map[bool]string{true: "yes", false: "·"}[f.Alarm])
-	}
-	_ = w.Flush()
-	for _, f := range seen {
-		if !f.Noticed() {
-			fmt.Fprintf(out, "NOBODY HAS NOTICED %s: %s %s\n", f.Mutant, f.About, f.Problem)
-		} else if f.Missed > 0 {
-			fmt.Fprintf(out, "%s was noticed only in run %d; the seconds are of that run\n", f.Mutant,
-				f.Missed+1)
-		}
-	}
 }

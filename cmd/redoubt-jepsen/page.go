@@ -128,9 +128,6 @@ func choose(found []check.Finding) (shown []check.Finding) {
 	return shown
 }
 
-// Wrong is wrong for templates.
-func (a account) Wrong() int { return a.wrong() }
-
 // Verdict is what the page says of a run that went wrong, "" of others.
 func (a account) Verdict() string {
 	switch {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +17,9 @@ const (
 	resultsFile = "results.json"
 	mutantsFile = "mutants.json"
 )
+
+// errWrong is returned when clients were told what cannot be; the details are printed by then.
+var errWrong = errors.New("the store has broken its promises")
 
 // results are all that a run has shown, for programs.
 type results struct {
@@ -37,20 +39,21 @@ const (
 	undecided verdict = "undecided" // the run shows nothing
 )
 
-// report writes the page and the results of a run. Its error is why the run was not a good one:
-// err, or that the last of the systems has broken its promises.
-func (s *settings) report(out io.Writer, err error, runs ...*result) error {
-	all := results{Date: time.Now().UTC(), Args: s.again(), Verdict: good, Runs: runs}
+// writeRun writes the page and the results of a run into a directory; args repeat the run. Its
+// error is why the run was not a good one: err, or that the last of the systems has broken its
+// promises.
+func writeRun(out io.Writer, dir string, args []string, err error, runs ...*result) error {
+	all := results{Date: time.Now().UTC(), Args: args, Verdict: good, Runs: runs}
 	if err != nil {
 		all.Verdict, all.Problem = undecided, err.Error()
 	}
 	if runs[len(runs)-1].total().wrong() > 0 {
 		all.Verdict, err = wrong, errors.Join(errWrong, err)
 	}
-	page := filepath.Join(s.out, reportFile)
+	page := filepath.Join(dir, reportFile)
 	printReport(out, page, commandLine(all.Args))
 	return errors.Join(err, writePage(page, commandLine(all.Args), all.Problem, runs...),
-		writeJSON(filepath.Join(s.out, resultsFile), all))
+		writeJSON(filepath.Join(dir, resultsFile), all))
 }
 
 // printReport says where the page is and how to repeat the run. It names this program as it was
@@ -80,61 +83,6 @@ func readJSON(path string, v any) error {
 	return nil
 }
 
-// again returns the arguments that make the same clients and faults. How the processes take turns
-// is left to chance.
-func (s *settings) again() []string {
-	args := []string{s.command}
-	add := func(more ...string) { args = append(args, more...) }
-	if s.workloads != nil {
-		add("-workload", strings.Join(s.workloads, ","))
-	}
-	switch {
-	case s.addr != "":
-		add("-addr", s.addr)
-		if s.faults != nil {
-			add("-faults", strings.Join(s.faults, ","))
-		}
-	case s.command == "mutants":
-		if s.mutants != nil {
-			add("-mutant", strings.Join(s.mutants, ","))
-		}
-	case len(s.faults) == 0:
-		add("-faults", "none")
-	default:
-		add("-faults", strings.Join(s.faults, ","))
-	}
-	add("-seconds", fmt.Sprint(s.seconds), "-clients", fmt.Sprint(s.clients),
-		"-rate", fmt.Sprint(s.rate), "-seed", fmt.Sprint(s.seed))
-	if s.nodes() != usualMasters*usualMembers {
-		add("-masters", fmt.Sprint(s.masters), "-members", fmt.Sprint(s.members))
-	}
-	if s.command == "test" && s.system == redis {
-		add("-system", string(s.system))
-	}
-	if s.system == redoubt && s.command == "test" && !s.move {
-		add("-move=false")
-	}
-	if s.system == redoubt && s.command == "test" && !s.replicas {
-		add("-replicas=false")
-	}
-	if s.plant {
-		add("-plant")
-	}
-	if s.named != "" {
-		add("-server", s.named)
-	}
-	if s.next != "" {
-		add("-next", s.next)
-	}
-	if s.proxy {
-		add("-proxy")
-	}
-	if len(s.extra) > 0 {
-		add(append([]string{"--"}, s.extra...)...)
-	}
-	return args
-}
-
 // commandLine is what people type.
 func commandLine(args []string) string {
 	text := "redoubt-jepsen"
@@ -145,16 +93,6 @@ func commandLine(args []string) string {
 		text += " " + a
 	}
 	return text
-}
-
-// repeat plays a run again whose results are in a directory.
-func repeat(ctx context.Context, dir string, out, progress io.Writer) error {
-	args, err := argsOf(dir)
-	if err != nil {
-		return err
-	}
-	fmt.Fprintln(progress, commandLine(args))
-	return run(ctx, args, out, progress)
 }
 
 // argsOf returns the arguments of the run whose results are in a directory.

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -83,28 +82,18 @@ func store(dir string) http.Handler {
 	return mux
 }
 
-// serve lets people browse the results of all runs until ctx ends.
-func serve(ctx context.Context, args []string, out, progress io.Writer) error {
-	f := flag.NewFlagSet("redoubt-jepsen serve", flag.ContinueOnError)
-	f.SetOutput(progress)
-	listen := f.String("listen", "127.0.0.1:8080", "address of the pages")
-	dir := f.String("dir", resultsDir, "directory that has the results")
-	if err := f.Parse(args); err != nil {
-		return err
-	}
-	if f.NArg() > 0 {
-		return fmt.Errorf("%q is no flag; -dir names the directory", f.Arg(0))
-	}
-	if _, err := os.Stat(*dir); err != nil {
+// serve lets people browse the results of all runs in a directory, at an address, until ctx ends.
+func serve(ctx context.Context, listen, dir string, out io.Writer) error {
+	if _, err := os.Stat(dir); err != nil {
 		return fmt.Errorf("there are no results yet: %w", err)
 	}
-	l, err := net.Listen("tcp", *listen)
+	l, err := net.Listen("tcp", listen)
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "http://%s shows %s until you press Ctrl-C\n", l.Addr(),
-		strings.TrimSuffix(*dir, "/"))
-	s := &http.Server{Handler: store(*dir), ReadHeaderTimeout: 10 * time.Second}
+		strings.TrimSuffix(dir, "/"))
+	s := &http.Server{Handler: store(dir), ReadHeaderTimeout: 10 * time.Second}
 	defer context.AfterFunc(ctx, func() { _ = s.Close() })()
 	if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err

@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -19,7 +18,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/workload"
 )
 
-// settings is the command line.
+// settings say what the commands test, demo and mutants play. They are used after prepare.
 type settings struct {
 	command   string
 	system    system
@@ -66,39 +65,6 @@ func (s *settings) shape() string {
 // maxRate is more than one process can do.
 const maxRate = 100_000
 
-// system is what is tested.
-type system string
-
-const (
-	redoubt system = "redoubt"
-	redis   system = "redis"
-	visited system = "visited" // somebody else's cluster
-)
-
-func (s system) String() string {
-	return map[system]string{redoubt: "Redoubt", redis: "Redis Cluster", visited: "Your cluster"}[s]
-}
-
-func parseSettings(command string, args []string, progress io.Writer) (*settings, error) {
-	s := &settings{command: command, masters: usualMasters, members: usualMembers}
-	f := flag.NewFlagSet("redoubt-jepsen "+command, flag.ContinueOnError)
-	f.SetOutput(progress)
-	f.Usage = func() {
-		fmt.Fprintf(progress, "Usage: %s [flags] [-- --directive value ... for Redoubt's nodes]\n",
-			f.Name())
-		f.PrintDefaults()
-	}
-	lists := s.listFlags(f)
-	s.numberFlags(f)
-	if err := f.Parse(args); err != nil {
-		return nil, err
-	}
-	s.extra, s.named = f.Args(), s.server
-	s.take(lists, progress)
-	s.complete()
-	return s, errors.Join(s.check(), s.findPrograms())
-}
-
 // lists are names with commas between them, as the command line has them.
 type lists struct {
 	workloads, mutants string
@@ -106,39 +72,7 @@ type lists struct {
 	chosen             bool // the faults were asked for, and are not the default
 }
 
-// Set implements flag.Value for the faults.
-func (l *lists) Set(text string) error {
-	l.faults, l.chosen = text, true
-	return nil
-}
-
-func (l *lists) String() string { return l.faults }
-
-// listFlags declares the flags that say what is tested, and how.
-func (s *settings) listFlags(f *flag.FlagSet) *lists {
-	l := &lists{workloads: strings.Join(workload.Usual(), ",")}
-	switch s.command {
-	case "demo":
-		l.workloads, l.faults = "append,counter,register,set", "partition"
-	case "mutants":
-		// Each patch names its own workloads and faults.
-		l.workloads, l.faults, l.chosen = "", "none", true
-		s.system, s.move, s.replicas = redoubt, true, true
-		f.StringVar(&l.mutants, "mutant", "", "mistakes to plant, by name (default: all)")
-	default:
-		l.faults = usualFaults()
-		s.systemFlags(f)
-	}
-	f.StringVar(&l.workloads, "workload", l.workloads,
-		"what clients do, all at the same time: "+strings.Join(workload.Names(), ", "))
-	if s.command != "mutants" {
-		f.Var(l, "faults", "what happens to the nodes, in turn: "+strings.Join(faultNames(), ", ")+
-			`; "all", "none"; a+b for two at the same time; a:replica or a:meta hits a replica `+
-			"or the leader of the metadata group, where a hits a master")
-	}
-	return l
-}
-
+// usualFaults lists the faults that are played if none are asked for.
 func usualFaults() string {
 	var names []string
 	for _, k := range faultKinds() {
@@ -149,45 +83,13 @@ func usualFaults() string {
 	return strings.Join(names, ",")
 }
 
-// systemFlags declares the flags about the system under test.
-func (s *settings) systemFlags(f *flag.FlagSet) {
-	f.StringVar((*string)(&s.system), "system", string(redoubt), "what is tested: redoubt or redis")
-	f.StringVar(&s.addr, "addr", "",
-		"host:port of a node of your own cluster, which is disturbed only with -faults failover; "+
-			"a password is taken from "+passwordVariable)
-	f.IntVar(&s.masters, "masters", s.masters, "masters of the cluster that is started")
-	f.IntVar(&s.members, "members", s.members,
-		"nodes of each shard of that cluster: a master and its replicas")
-	f.BoolVar(&s.move, "move", true,
-		"have slots go from master to master all the time, with their keys; only with Redoubt")
-	f.BoolVar(&s.replicas, "replicas", true,
-		"have clients read from replicas, too; only with Redoubt, which promises no old values")
-	f.StringVar(&s.next, "next", "",
-		"path of the redoubt-server that nodes run after the fault upgrade (default: the same)")
-	f.BoolVar(&s.plant, "plant", false,
-		"tell the clients of each workload something wrong: it has to be noticed")
-}
-
-// numberFlags declares how much is done, and where the results go.
-func (s *settings) numberFlags(f *flag.FlagSet) {
-	seconds := 30
-	switch s.command {
-	case "demo":
-		seconds = 20
-	case "mutants":
-		seconds = 25
-	}
-	f.IntVar(&s.seconds, "seconds", seconds,
-		"how long the clients work, at least; each fault happens once in any case")
-	f.IntVar(&s.clients, "clients", 5, "clients of each workload")
-	f.IntVar(&s.rate, "rate", 100, "operations a second of each workload, at most")
-	f.Uint64Var(&s.seed, "seed", 0,
-		"decides what clients do and which nodes are hit; 0 takes one by chance")
-	f.BoolVar(&s.proxy, "proxy", false,
-		"join the nodes by a proxy, as where network namespaces are not allowed")
-	f.StringVar(&s.out, "out", "",
-		"directory for the results (default jepsen-results/ and the time)")
-	f.StringVar(&s.server, "server", "", "path of redoubt-server (default: beside this program)")
+// prepare completes settings that come from the command line, and refuses those that make no sense
+// or need what this machine lacks. It tells progress what it leaves out.
+func (s *settings) prepare(l *lists, progress io.Writer) error {
+	s.named = s.server
+	s.take(l, progress)
+	s.complete()
+	return errors.Join(s.check(), s.findPrograms())
 }
 
 // take splits the lists into names. Faults that were not asked for by name are left out where
@@ -372,3 +274,58 @@ func (s *settings) nodeArgs() []string {
 // snapshotEntries is after how many entries a node takes a snapshot. They are few: most mistakes of
 // such systems were found around snapshots.
 func (s *settings) snapshotEntries() int { return 50 * len(s.workloads) }
+
+// again returns the arguments that make the same clients and faults. How the processes take turns
+// is left to chance.
+func (s *settings) again() []string {
+	args := []string{s.command}
+	add := func(more ...string) { args = append(args, more...) }
+	if s.workloads != nil {
+		add("-workload", strings.Join(s.workloads, ","))
+	}
+	switch {
+	case s.addr != "":
+		add("-addr", s.addr)
+		if s.faults != nil {
+			add("-faults", strings.Join(s.faults, ","))
+		}
+	case s.command == "mutants":
+		if s.mutants != nil {
+			add("-mutant", strings.Join(s.mutants, ","))
+		}
+	case len(s.faults) == 0:
+		add("-faults", "none")
+	default:
+		add("-faults", strings.Join(s.faults, ","))
+	}
+	add("-seconds", fmt.Sprint(s.seconds), "-clients", fmt.Sprint(s.clients),
+		"-rate", fmt.Sprint(s.rate), "-seed", fmt.Sprint(s.seed))
+	if s.nodes() != usualMasters*usualMembers {
+		add("-masters", fmt.Sprint(s.masters), "-members", fmt.Sprint(s.members))
+	}
+	if s.command == "test" && s.system == redis {
+		add("-system", string(s.system))
+	}
+	if s.system == redoubt && s.command == "test" && !s.move {
+		add("-move=false")
+	}
+	if s.system == redoubt && s.command == "test" && !s.replicas {
+		add("-replicas=false")
+	}
+	if s.plant {
+		add("-plant")
+	}
+	if s.named != "" {
+		add("-server", s.named)
+	}
+	if s.next != "" {
+		add("-next", s.next)
+	}
+	if s.proxy {
+		add("-proxy")
+	}
+	if len(s.extra) > 0 {
+		add(append([]string{"--"}, s.extra...)...)
+	}
+	return args
+}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	redisserver "github.com/redoubtdb/redoubt/jepsen/redis"
@@ -16,6 +17,8 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/workload"
 	"github.com/redoubtdb/redoubt/resp/client"
 )
+
+const patience = time.Minute
 
 // TestShortRun plays the command as users do: a run with a master that is killed, one on somebody
 // else's server, and one whose clients are told something wrong. There each checker has to notice.
@@ -80,13 +83,14 @@ func TestShortRun(t *testing.T) {
 		t.Setenv(passwordVariable, "secret")
 		s := redisserver.StartAlone(t, "--requirepass", "secret")
 		run(t, 0, "test", "-addr", s.Addr, "-seconds", "2", "-out", t.TempDir())
-		conn, err := client.Open(t.Context(), dialWithPassword, s.Addr, answerTimeout)
+		conn, err := client.Open(t.Context(), proc.Dial, s.Addr, patience)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		if left := conn.Do("DBSIZE").Value.Integer(); left != 0 {
-			t.Errorf("%d keys are left", left)
+		conn.Do("AUTH", "secret")
+		if left, err := conn.Text("DBSIZE"); left != "0" {
+			t.Errorf("%s keys are left: %v", left, err)
 		}
 	})
 	t.Run("visit with failovers", func(t *testing.T) {
@@ -110,7 +114,7 @@ func TestShortRun(t *testing.T) {
 			"-seconds", "1", "-out", results)
 		page, _ := os.ReadFile(filepath.Join(results, "report.html"))
 		contain(t, string(page), "it became the master")
-		if !proc.Until(settleTimeout, func() bool { return roles() == before }) {
+		if !proc.Until(patience, func() bool { return roles() == before }) {
 			t.Errorf("the roles were %s, and are %s", before, roles())
 		}
 	})
@@ -161,7 +165,7 @@ func killWhileStalled(t *testing.T, program string) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	stalls := proc.Until(2*settleTimeout, func() bool {
+	stalls := proc.Until(2*patience, func() bool {
 		return slices.ContainsFunc(left(), func(s string) bool { return strings.HasPrefix(s, "touch ") })
 	})
 	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it may have ended: then nothing has stalled
@@ -169,7 +173,7 @@ func killWhileStalled(t *testing.T, program string) {
 	if !stalls {
 		t.Fatal("no write has hung")
 	}
-	if !proc.Until(settleTimeout, func() bool { return len(left()) == 0 }) {
+	if !proc.Until(patience, func() bool { return len(left()) == 0 }) {
 		t.Errorf("these are left: %q", left())
 	}
 }

@@ -4,13 +4,11 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/mutant"
@@ -31,39 +29,31 @@ var stalledTests = []stalledTest{
 	{"jepsen/sim/nemesis", "TestRandomSchedules", 1},
 }
 
+// stallOptions are the flags of the command stalls.
+type stallOptions struct {
+	Hours   float64
+	Seed    uint64 // of the first schedule
+	Dir     string // for the logs of failures
+	Planted []mutant.Mutant
+}
+
 // stalls plays each of stalledTests once, and then goes on for some hours.
-func stalls(ctx context.Context, args []string, out, progress io.Writer) error {
-	f := flag.NewFlagSet("redoubt-jepsen stalls", flag.ContinueOnError)
-	f.SetOutput(progress)
-	hours := f.Float64("hours", 0, "go on for so long (default: one round)")
-	seed := f.Uint64("seed", uint64(time.Now().Unix()), "of the first schedule; not of the stalls")
-	dir := f.String("out", filepath.Join(resultsDir, "stalls"), "directory for the logs of failures")
-	var planted []mutant.Mutant
-	f.Func("mutant", "mistakes to plant, such as heartbeats-overtake", func(list string) (err error) {
-		planted, err = mutant.Named(strings.Split(list, ",")...)
-		return err
-	})
-	if err := f.Parse(args); err != nil {
-		return err
-	}
-	if f.NArg() > 0 {
-		return fmt.Errorf("%q is not a flag", f.Arg(0))
-	}
-	r, err := newStallRun(*dir)
+func stalls(ctx context.Context, o stallOptions, out, progress io.Writer) error {
+	r, err := newStallRun(o.Dir)
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(r.work)
 	for _, t := range stalledTests {
 		fmt.Fprintf(progress, "building %s with stalls; the first time that takes minutes\n", t.pkg)
-		if err := r.build(t, planted); err != nil {
+		if err := r.build(t, o.Planted); err != nil {
 			return err
 		}
 	}
 	rounds := uint64(0)
-	for began := time.Now(); err == nil && (rounds == 0 || time.Since(began).Hours() < *hours); {
-		fmt.Fprintf(progress, "seed %d\n", *seed+rounds)
-		if err = r.playRound(ctx, *seed+rounds, out); err == nil {
+	for began := time.Now(); err == nil && (rounds == 0 || time.Since(began).Hours() < o.Hours); {
+		fmt.Fprintf(progress, "seed %d\n", o.Seed+rounds)
+		if err = r.playRound(ctx, o.Seed+rounds, out); err == nil {
 			rounds++
 		}
 	}

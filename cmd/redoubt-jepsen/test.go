@@ -28,10 +28,10 @@ import (
 //  3. The disturber plays the faults in turn (disturber.go). After each one it waits until the
 //     cluster is in order again.
 //  4. The clients stop, and every key is read once more.
-//  5. The histories are judged (package check). Redoubt also has to have served in time (calm.go)
-//     and only with a majority (majority.go), its members have to be alike, and its nodes free of
-//     alarms and leaks (alarms.go).
-//  6. The account, the page and the results are written (account.go, page.go, results.go).
+//  5. The histories are judged (judge.go, package check). Redoubt also has to have served in time
+//     (calm.go) and only with a majority (majority.go), its members have to be alike, and its nodes
+//     free of alarms and leaks (alarms.go).
+//  6. The account, the page and the results are written (package report).
 //
 // A finding is something that the store has done wrong. An error means that the run shows nothing,
 // as when a fault had no effect. A run can have both, and then the findings decide.
@@ -43,42 +43,27 @@ const (
 	plantedWrites = 200         // by then a reader has met what was hidden
 )
 
-// result is all that is known of a run.
-type result struct {
-	System   system          `json:"system"`
-	Shape    string          `json:"shape,omitempty"` // of a cluster that was started
-	Took     time.Duration   `json:"took"`            // in nanoseconds, as all times
-	Accounts []account       `json:"accounts"`        // of each workload, and the sum
-	Faults   []fault         `json:"faults"`
-	Pause    time.Duration   `json:"pause"`             // the longest without an answer for some slot
-	Moves    string          `json:"moves,omitempty"`   // what was moved meanwhile
-	Events   string          `json:"events,omitempty"`  // elections, snapshots and witnesses
-	Planted  string          `json:"planted,omitempty"` // the mistake that has to be noticed
-	Findings []check.Finding `json:"findings"`
+// errInterrupted is returned by what a signal has ended.
+var errInterrupted = errors.New("interrupted")
 
-	ByReplicas int `json:"byReplicas,omitempty"` // reads that replicas have answered
-
-	ops       []check.Op
+// playedRun is the result of a run, with what it takes to judge it.
+type playedRun struct {
+	*result
 	histories []*workload.History
 	busy      []fault // when the machine was too busy for nodes to answer in time
 }
 
 // newResult begins the result of a run. It says what was planted, lest the store be blamed for it.
-func (s *settings) newResult() *result {
-	r := &result{System: s.system}
+func (s *settings) newResult() *playedRun {
+	r := &playedRun{result: &result{System: s.system}}
 	if s.plant {
 		r.Planted = "the clients of each workload were told something wrong, mostly of one write."
 	}
 	return r
 }
 
-// HistoryFile is the name of the file with all operations, beside the page.
-func (r *result) HistoryFile() string { return string(r.System) + ".jsonl" }
-
 // disturbed is when answers could not be expected.
-func (r *result) disturbed() []fault { return slices.Concat(r.Faults, r.busy) }
-
-func (r *result) total() account { return r.Accounts[len(r.Accounts)-1] }
+func (r *playedRun) disturbed() []fault { return slices.Concat(r.Faults, r.busy) }
 
 // test is one run, its account and its page.
 func test(ctx context.Context, s *settings, out, progress io.Writer) error {
@@ -92,7 +77,7 @@ func test(ctx context.Context, s *settings, out, progress io.Writer) error {
 		fmt.Fprintln(out, "Planted:", r.Planted)
 	}
 	fmt.Fprintf(out, "No slot was without service for more than %.1f s.\n", r.Pause.Seconds())
-	if err = s.report(out, err, r); err != nil {
+	if err = writeRun(out, s.out, s.again(), err, r.result); err != nil {
 		return err
 	}
 	fmt.Fprintln(out, "Nothing acknowledged was lost, and nothing that was read is impossible.")
@@ -112,7 +97,7 @@ func notes(progress io.Writer, began *time.Time) note {
 
 // play runs a cluster, its clients and its faults, and judges what the clients were told. A run
 // that has begun and could not be finished returns both a result and an error.
-func play(ctx context.Context, s *settings, progress io.Writer) (r *result, err error) {
+func play(ctx context.Context, s *settings, progress io.Writer) (r *playedRun, err error) {
 	if s.addr != "" {
 		return visit(ctx, s, progress)
 	}
@@ -222,45 +207,8 @@ func finish(ctx context.Context, histories []*workload.History) (err error) {
 	return err
 }
 
-// judge makes the account, and writes the history. There may be findings already.
-func (r *result) judge(s *settings, histories []*workload.History) (err error) {
-	total := account{Name: "all", Impossible: len(r.Findings)}
-	r.histories = histories
-	reads := 0
-	for _, h := range histories {
-		found, open := decided(h.Judge())
-		err = errors.Join(err, open)
-		if s.system == redoubt {
-			found = append(found, unanswered(h.Ops(), r.disturbed(), r.Took)...)
-			found = append(found, refusedSlots(h.Ops(), r.disturbed(), r.Took)...)
-		}
-		if s.startsRedoubt() { // the faults of other clusters are not known
-			found = append(found, r.gaps(h.Ops())...)
-		}
-		a := newAccount(h.Workload.Name, h.Ops(), found)
-		if a.writes < leastWrites*s.seconds {
-			err = errors.Join(err,
-				fmt.Errorf("%s: %d acknowledged writes show nothing", a.Name, a.writes))
-		}
-		if kind := neverAcknowledged(h.Ops(), r.Took); kind != "" {
-			err = errors.Join(err, fmt.Errorf("%s: no %s was ever acknowledged", a.Name, kind))
-		}
-		single, byReplicas := singleReads(a.Name, h.Ops(), r.Took)
-		reads, r.ByReplicas = reads+single, r.ByReplicas+byReplicas
-		total.add(a)
-		r.Accounts, r.Findings = append(r.Accounts, a), append(r.Findings, found...)
-		r.ops = append(r.ops, h.Ops()...)
-	}
-	r.Accounts = append(r.Accounts, total)
-	if s.replicas && reads >= leastReads*s.masters && r.ByReplicas == 0 {
-		err = errors.Join(err, fmt.Errorf("none of %d reads was answered by a replica", reads))
-	}
-	r.Pause = longestPause(r.ops, r.Took)
-	return errors.Join(err, writeHistory(filepath.Join(s.out, r.HistoryFile()), r.ops))
-}
-
 // load has clients work while the faults are played, and notes in r what was done to the nodes.
-func load(ctx context.Context, s *settings, d *disturber, r *result) ([]*workload.History, error) {
+func load(ctx context.Context, s *settings, d *disturber, r *playedRun) ([]*workload.History, error) {
 	working, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	histories, end := s.startClients(working, workload.Options{

@@ -3,9 +3,7 @@ package main
 import (
 	"context"
 	"errors"
-	"io"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -69,21 +67,6 @@ func TestNeverAcknowledged(t *testing.T) {
 	}
 }
 
-// Neither a run without a workload nor an empty history may pass.
-func TestNothingToJudge(t *testing.T) {
-	args := []string{"-addr", "127.0.0.1:1", "-workload", "types"} // which is left out there
-	if _, err := parseSettings("test", args, io.Discard); err == nil {
-		t.Errorf("%q is taken", args)
-	}
-	empty := filepath.Join(t.TempDir(), "empty.jsonl")
-	if err := os.WriteFile(empty, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := recheck(empty, io.Discard); err == nil || errors.Is(err, errWrong) {
-		t.Errorf("an empty history: %v", err)
-	}
-}
-
 // A node goes on after a panic in a command or a connection, and only its log tells of that.
 func TestPanicIsAnAlarm(t *testing.T) {
 	for _, line := range []string{
@@ -125,17 +108,18 @@ func TestFaultHidesNoEnding(t *testing.T) {
 	}
 }
 
-// The exit code tells a broken promise from a run that shows nothing.
+// The error, and with it the exit code, tells a broken promise from a run that shows nothing.
 func TestOnlyTheStoreIsBlamed(t *testing.T) {
 	lost, tooLong := check.Finding{Kind: check.Lost}, check.Finding{Name: check.Undecided}
-	if found, err := decided([]check.Finding{tooLong, lost}); len(found) != 1 || exitCode(err) != 2 {
+	showsNothing := func(err error) bool { return err != nil && !errors.Is(err, errWrong) }
+	if found, err := decided([]check.Finding{tooLong, lost}); len(found) != 1 || !showsNothing(err) {
 		t.Errorf("a key that was not judged: %v, %v", found, err)
 	}
-	if code := exitCode(worse(worse(nil, errWrong), errNothingLost)); code != 1 {
-		t.Errorf("a part has lost a write, and all ends with %d", code)
+	if err := worse(worse(nil, errWrong), errNothingLost); !errors.Is(err, errWrong) {
+		t.Errorf("a part has lost a write, and all ends with %v", err)
 	}
-	if code := exitCode(worse(nil, errNothingLost)); code != 2 {
-		t.Errorf("a part has shown nothing, and all ends with %d", code)
+	if err := worse(nil, errNothingLost); !showsNothing(err) {
+		t.Errorf("a part has shown nothing, and all ends with %v", err)
 	}
 }
 
@@ -145,19 +129,6 @@ func TestWhichReadsReplicasMayGet(t *testing.T) {
 	for name, want := range map[string]int{"set": len(ops), workload.GoRedis: 0} {
 		if got, _ := singleReads(name, ops, time.Minute); got != want {
 			t.Errorf("%s: %d reads, want %d", name, got, want)
-		}
-	}
-}
-
-func TestNoticedTooLate(t *testing.T) {
-	const limit = 10 * time.Second
-	for at, want := range map[time.Duration]bool{limit: true, limit + 1: false} {
-		byWorkload := sighting{By: map[string]time.Duration{"set": at, "append": time.Minute}}
-		byAlarm := sighting{Alarm: true}
-		byWorkload.dropIfLate(limit, time.Minute)
-		byAlarm.dropIfLate(limit, at)
-		if byWorkload.Noticed() != want || byAlarm.Noticed() != want {
-			t.Errorf("after %v: %+v, %+v", at, byWorkload, byAlarm)
 		}
 	}
 }
@@ -177,5 +148,75 @@ func TestInterruptedExamination(t *testing.T) {
 		if len(found) > 0 || !errors.Is(err, errInterrupted) {
 			t.Errorf("%v: %v, %v", of, found, err)
 		}
+	}
+}
+
+// Without a fault operations have answers; around one they need not.
+func TestUnanswered(t *testing.T) {
+	var ops []check.Op
+	for i := range 100 {
+		o := check.Op{Began: time.Duration(i) * time.Second, Steps: make([]check.Step, 1)}
+		o.Ended = o.Began + time.Millisecond
+		if i >= 50 && i < 60 {
+			o.Outcome = client.Unknown
+		}
+		ops = append(ops, o)
+	}
+	if found := unanswered(nil, nil, time.Hour); found != nil {
+		t.Errorf("without operations: %v", found)
+	}
+	if found := unanswered(ops, nil, time.Hour); len(found) != 1 || found[0].Count != 10 {
+		t.Errorf("found %v, want 10 operations without an answer", found)
+	}
+	for i := range ops {
+		ops[i].Ended += time.Second
+	}
+	if found := unanswered(ops, nil, time.Hour); found != nil {
+		t.Errorf("where all answers take long: %v", found)
+	}
+	during := []fault{{Began: 50 * time.Second, Served: 58 * time.Second}}
+	if found := unanswered(ops, during, time.Hour); found != nil {
+		t.Errorf("during a fault: %v", found)
+	}
+}
+
+// Clients may wait for a new master for so long, unless nobody on the machine got anything done.
+func TestAway(t *testing.T) {
+	second := time.Second
+	for _, c := range []struct {
+		writes, busy time.Duration
+		found        int
+	}{{0, 0, 0}, {12 * second, 0, 0}, {14 * second, 0, 1}, {14 * second, 5 * second, 0},
+		{14 * second, 20 * second, 1}} {
+		var busy []fault
+		if c.busy > 0 {
+			busy = append(busy, fault{Began: c.busy, Served: c.busy + second})
+		}
+		f := fault{Kind: "kill", Began: 3 * second, Writes: c.writes}
+		if found := longOutages([]fault{f}, busy); len(found) != c.found {
+			t.Errorf("writes at %v, busy at %v: %v", c.writes, c.busy, found)
+		}
+	}
+	for recovery, want := range map[time.Duration]int{serviceLimit: 0, serviceLimit + 1: 1} {
+		f := fault{Kind: "power", Ended: second, Recovery: recovery, Served: second + recovery}
+		if found := longOutages([]fault{f}, nil); len(found) != want {
+			t.Errorf("writes %v after the fault: %v", recovery, found)
+		}
+	}
+}
+
+// A mistake counts as noticed when the first history that shows it is complete.
+func TestNoticed(t *testing.T) {
+	ops := []check.Op{{Ended: 1, Steps: []check.Step{{Do: check.Add, Key: "x", Value: 1}}}}
+	for i := range 60 {
+		o := check.Op{Began: time.Duration(i+1) * time.Second, Steps: []check.Step{
+			{Do: check.Members, Key: "x", Values: []int{1}}}}
+		if o.Ended = o.Began + 1; i >= 20 {
+			o.Steps[0].Values = nil
+		}
+		ops = append(ops, o)
+	}
+	if at, ok := noticed(ops); !ok || at < 21*time.Second || at > 22*time.Second {
+		t.Errorf("noticed after %v, want 21 s", at)
 	}
 }

@@ -20,7 +20,7 @@ import (
 // visit has clients use a cluster that somebody else has built, with keys of their own, which it
 // deletes in the end. The only fault that it can cause there is failover, if that is asked for; all
 // others are left to the cluster's owner.
-func visit(ctx context.Context, s *settings, progress io.Writer) (*result, error) {
+func visit(ctx context.Context, s *settings, progress io.Writer) (*playedRun, error) {
 	addrs, err := nodesOf(ctx, s.addr)
 	if err != nil {
 		return nil, err

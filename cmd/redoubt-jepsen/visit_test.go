@@ -21,9 +21,9 @@ import (
 // blamed for what they hold; so it would for a planted mistake that the result does not mention.
 func TestVisitBlamesNobodyWrongly(t *testing.T) {
 	server := redisserver.StartAlone(t)
-	s, err := parseSettings("test", []string{"-addr", server.Addr, "-workload", "set", "-seed", "5",
-		"-seconds", "1", "-plant", "-out", t.TempDir()}, io.Discard)
-	if err != nil {
+	s := &settings{command: "test", addr: server.Addr, masters: usualMasters, members: usualMembers,
+		seed: 5, seconds: 1, clients: 5, rate: 100, plant: true, out: t.TempDir()}
+	if err := s.prepare(&lists{workloads: "set"}, io.Discard); err != nil {
 		t.Fatal(err)
 	}
 	keys := func() string {
