@@ -10,11 +10,15 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/mutant"
+	"github.com/redoubtdb/redoubt/jepsen/report"
+	"github.com/redoubtdb/redoubt/jepsen/runner"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
 )
 
-func parseSettings(command string, args []string, progress io.Writer) (*settings, error) {
-	s := &settings{command: command, masters: usualMasters, members: usualMembers}
+func parseSettings(command string, args []string, progress io.Writer) (*runner.Settings, error) {
+	s := &runner.Settings{
+		Command: command, Masters: runner.UsualMasters, Members: runner.UsualMembers,
+	}
 	f := flag.NewFlagSet("redoubt-jepsen "+command, flag.ContinueOnError)
 	f.SetOutput(progress)
 	f.Usage = func() {
@@ -27,94 +31,95 @@ func parseSettings(command string, args []string, progress io.Writer) (*settings
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
-	s.extra = f.Args()
-	return s, s.prepare(lists, progress)
+	s.Extra = f.Args()
+	return s, s.Prepare(lists, progress)
 }
 
 // faultsFlag is the value of -faults. It notes that the flag was given.
-type faultsFlag lists
+type faultsFlag runner.Lists
 
 func (l *faultsFlag) Set(text string) error {
-	l.faults, l.chosen = text, true
+	l.Faults, l.Chosen = text, true
 	return nil
 }
 
-func (l *faultsFlag) String() string { return l.faults }
+func (l *faultsFlag) String() string { return l.Faults }
 
 // listFlags declares the flags that say what is tested, and how.
-func listFlags(s *settings, f *flag.FlagSet) *lists {
-	l := &lists{workloads: strings.Join(workload.Usual(), ",")}
-	switch s.command {
+func listFlags(s *runner.Settings, f *flag.FlagSet) *runner.Lists {
+	l := &runner.Lists{Workloads: strings.Join(workload.Usual(), ",")}
+	switch s.Command {
 	case "demo":
-		l.workloads, l.faults = "append,counter,register,set", "partition"
+		l.Workloads, l.Faults = "append,counter,register,set", "partition"
 	case "mutants":
 		// Each patch names its own workloads and faults.
-		l.workloads, l.faults, l.chosen = "", "none", true
-		s.system, s.move, s.replicas = redoubt, true, true
-		f.StringVar(&l.mutants, "mutant", "", "mistakes to plant, by name (default: all)")
+		l.Workloads, l.Faults, l.Chosen = "", "none", true
+		s.System, s.Move, s.Replicas = report.Redoubt, true, true
+		f.StringVar(&l.Mutants, "mutant", "", "mistakes to plant, by name (default: all)")
 	default:
-		l.faults = usualFaults()
+		l.Faults = runner.UsualFaults()
 		systemFlags(s, f)
 	}
-	f.StringVar(&l.workloads, "workload", l.workloads,
+	f.StringVar(&l.Workloads, "workload", l.Workloads,
 		"what clients do, all at the same time: "+strings.Join(workload.Names(), ", "))
-	if s.command != "mutants" {
+	if s.Command != "mutants" {
 		f.Var((*faultsFlag)(l), "faults",
-			"what happens to the nodes, in turn: "+strings.Join(faultNames(), ", ")+
-				`; "all", "none"; a+b for two at the same time; a:replica or a:meta hits a replica `+
-				"or the leader of the metadata group, where a hits a master")
+			"what happens to the nodes, in turn: "+strings.Join(runner.FaultNames(), ", ")+
+				`; "all", "none"; a+b for two at the same time; a:replica or a:meta hits a `+
+				"replica or the leader of the metadata group, where a hits a master")
 	}
 	return l
 }
 
 // systemFlags declares the flags about the system under test.
-func systemFlags(s *settings, f *flag.FlagSet) {
-	f.StringVar((*string)(&s.system), "system", string(redoubt), "what is tested: redoubt or redis")
-	f.StringVar(&s.addr, "addr", "",
+func systemFlags(s *runner.Settings, f *flag.FlagSet) {
+	f.StringVar((*string)(&s.System), "system", string(report.Redoubt),
+		"what is tested: redoubt or redis")
+	f.StringVar(&s.Addr, "addr", "",
 		"host:port of a node of your own cluster, which is disturbed only with -faults failover; "+
-			"a password is taken from "+passwordVariable)
-	f.IntVar(&s.masters, "masters", s.masters, "masters of the cluster that is started")
-	f.IntVar(&s.members, "members", s.members,
+			"a password is taken from "+runner.PasswordVariable)
+	f.IntVar(&s.Masters, "masters", s.Masters, "masters of the cluster that is started")
+	f.IntVar(&s.Members, "members", s.Members,
 		"nodes of each shard of that cluster: a master and its replicas")
-	f.BoolVar(&s.move, "move", true,
+	f.BoolVar(&s.Move, "move", true,
 		"have slots go from master to master all the time, with their keys; only with Redoubt")
-	f.BoolVar(&s.replicas, "replicas", true,
+	f.BoolVar(&s.Replicas, "replicas", true,
 		"have clients read from replicas, too; only with Redoubt, which promises no old values")
-	f.StringVar(&s.next, "next", "",
+	f.StringVar(&s.Next, "next", "",
 		"path of the redoubt-server that nodes run after the fault upgrade (default: the same)")
-	f.BoolVar(&s.plant, "plant", false,
+	f.BoolVar(&s.Plant, "plant", false,
 		"tell the clients of each workload something wrong: it has to be noticed")
 }
 
 // numberFlags declares how much is done, and where the results go.
-func numberFlags(s *settings, f *flag.FlagSet) {
+func numberFlags(s *runner.Settings, f *flag.FlagSet) {
 	seconds := 30
-	switch s.command {
+	switch s.Command {
 	case "demo":
 		seconds = 20
 	case "mutants":
 		seconds = 25
 	}
-	f.IntVar(&s.seconds, "seconds", seconds,
+	f.IntVar(&s.Seconds, "seconds", seconds,
 		"how long the clients work, at least; each fault happens once in any case")
-	f.IntVar(&s.clients, "clients", 5, "clients of each workload")
-	f.IntVar(&s.rate, "rate", 100, "operations a second of each workload, at most")
-	f.Uint64Var(&s.seed, "seed", 0,
+	f.IntVar(&s.Clients, "clients", 5, "clients of each workload")
+	f.IntVar(&s.Rate, "rate", 100, "operations a second of each workload, at most")
+	f.Uint64Var(&s.Seed, "seed", 0,
 		"decides what clients do and which nodes are hit; 0 takes one by chance")
-	f.BoolVar(&s.proxy, "proxy", false,
+	f.BoolVar(&s.Proxy, "proxy", false,
 		"join the nodes by a proxy, as where network namespaces are not allowed")
-	f.StringVar(&s.out, "out", "",
+	f.StringVar(&s.Out, "out", "",
 		"directory for the results (default jepsen-results/ and the time)")
-	f.StringVar(&s.server, "server", "", "path of redoubt-server (default: beside this program)")
+	f.StringVar(&s.Server, "server", "", "path of redoubt-server (default: beside this program)")
 }
 
 func runAll(ctx context.Context, args []string, out, progress io.Writer) error {
-	var o allOptions
+	var o runner.AllOptions
 	f := flag.NewFlagSet("redoubt-jepsen all", flag.ContinueOnError)
 	f.SetOutput(progress)
 	f.Float64Var(&o.Hours, "hours", 0, "go on with faults by chance for so long")
 	f.Uint64Var(&o.Seed, "seed", uint64(time.Now().Unix()), "decides what happens in these hours")
-	f.StringVar(&o.Dir, "out", filepath.Join(resultsDir, "all"), "directory for the results")
+	f.StringVar(&o.Dir, "out", filepath.Join(runner.ResultsDir, "all"), "directory for the results")
 	f.StringVar(&o.Server, "server", "", "path of redoubt-server (default: beside this program)")
 	f.BoolVar(&o.Proxy, "proxy", false, "join the nodes by a proxy (see redoubt-jepsen test -h)")
 	if err := f.Parse(args); err != nil {
@@ -123,39 +128,42 @@ func runAll(ctx context.Context, args []string, out, progress io.Writer) error {
 	if f.NArg() > 0 {
 		return fmt.Errorf("%q is no flag", f.Arg(0))
 	}
-	return all(ctx, o, run, out, progress)
+	return runner.All(ctx, o, run, out, progress)
 }
 
 func runStalls(ctx context.Context, args []string, out, progress io.Writer) error {
-	var o stallOptions
+	var o runner.StallOptions
 	f := flag.NewFlagSet("redoubt-jepsen stalls", flag.ContinueOnError)
 	f.SetOutput(progress)
 	f.Float64Var(&o.Hours, "hours", 0, "go on for so long (default: one round)")
-	f.Uint64Var(&o.Seed, "seed", uint64(time.Now().Unix()), "of the first schedule; not of the stalls")
-	f.StringVar(&o.Dir, "out", filepath.Join(resultsDir, "stalls"), "directory for the logs of failures")
-	f.Func("mutant", "mistakes to plant, such as heartbeats-overtake", func(list string) (err error) {
+	f.Uint64Var(&o.Seed, "seed", uint64(time.Now().Unix()),
+		"of the first schedule; not of the stalls")
+	f.StringVar(&o.Dir, "out", filepath.Join(runner.ResultsDir, "stalls"),
+		"directory for the logs of failures")
+	plant := func(list string) (err error) {
 		o.Planted, err = mutant.Named(strings.Split(list, ",")...)
 		return err
-	})
+	}
+	f.Func("mutant", "mistakes to plant, such as heartbeats-overtake", plant)
 	if err := f.Parse(args); err != nil {
 		return err
 	}
 	if f.NArg() > 0 {
 		return fmt.Errorf("%q is not a flag", f.Arg(0))
 	}
-	return stalls(ctx, o, out, progress)
+	return runner.Stalls(ctx, o, out, progress)
 }
 
 func runServe(ctx context.Context, args []string, out, progress io.Writer) error {
 	f := flag.NewFlagSet("redoubt-jepsen serve", flag.ContinueOnError)
 	f.SetOutput(progress)
 	listen := f.String("listen", "127.0.0.1:8080", "address of the pages")
-	dir := f.String("dir", resultsDir, "directory that has the results")
+	dir := f.String("dir", runner.ResultsDir, "directory that has the results")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
 	if f.NArg() > 0 {
 		return fmt.Errorf("%q is no flag; -dir names the directory", f.Arg(0))
 	}
-	return serve(ctx, *listen, *dir, out)
+	return report.Serve(ctx, *listen, *dir, out)
 }

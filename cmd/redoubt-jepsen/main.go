@@ -10,6 +10,8 @@
 //	redoubt-jepsen repeat D plays the run again whose results are in a directory
 //	redoubt-jepsen serve    shows the results of all runs in a browser
 //
+// This package has the command lines; jepsen/runner plays the runs, and jepsen/report shows them.
+//
 // It ends with 1 if something was wrong with what clients were told, and with 2 if it could not
 // find out. It leaves nothing behind but the results: processes end with it, and so does their
 // network.
@@ -28,6 +30,8 @@ import (
 	"syscall"
 
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/jepsen/report"
+	"github.com/redoubtdb/redoubt/jepsen/runner"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
 
@@ -48,7 +52,7 @@ func main() {
 // needsNetwork reports whether nodes will be started.
 func needsNetwork(args []string) bool {
 	if len(args) == 2 && args[0] == "repeat" {
-		before, err := argsOf(args[1])
+		before, err := report.ArgsOf(args[1])
 		return err == nil && needsNetwork(before)
 	}
 	starts := []string{"test", "demo", "mutants", "all"}
@@ -64,7 +68,7 @@ func exitCode(err error) int {
 		return 0
 	}
 	fmt.Fprintln(os.Stderr, "redoubt-jepsen:", err)
-	if errors.Is(err, errWrong) {
+	if errors.Is(err, report.ErrWrong) {
 		return 1
 	}
 	return 2
@@ -97,18 +101,18 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 		}
 		switch command {
 		case "demo":
-			return demo(ctx, s, out, progress)
+			return runner.Demo(ctx, s, out, progress)
 		case "mutants":
-			return mutants(ctx, s, out, progress)
+			return runner.Mutants(ctx, s, out, progress)
 		}
-		return test(ctx, s, out, progress)
+		return runner.Test(ctx, s, out, progress)
 	case "all":
 		return runAll(ctx, args[1:], out, progress)
 	case "stalls":
 		return runStalls(ctx, args[1:], out, progress)
 	case "check":
 		if len(args) == 2 && !asksForHelp(args[1]) {
-			return recheck(args[1], out)
+			return runner.Recheck(args[1], out)
 		}
 	case "repeat":
 		if len(args) == 2 && !asksForHelp(args[1]) {
@@ -133,10 +137,10 @@ func asksForHelp(arg string) bool {
 
 // repeat plays a run again whose results are in a directory.
 func repeat(ctx context.Context, dir string, out, progress io.Writer) error {
-	args, err := argsOf(dir)
+	args, err := report.ArgsOf(dir)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(progress, commandLine(args))
+	fmt.Fprintln(progress, report.CommandLine(args))
 	return run(ctx, args, out, progress)
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/jepsen/report"
+	"github.com/redoubtdb/redoubt/jepsen/runner"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 )
 
@@ -60,12 +62,12 @@ func TestByChance(t *testing.T) {
 	seen := make(map[string]bool)
 	parse := func(_ context.Context, args []string, _, _ io.Writer) error {
 		line := strings.Join(args[3:], " ") // without the command and its -out
-		// To look for what the fault clock needs takes long each time.
-		if !strings.HasPrefix(filepath.Base(args[2]), "chance-") || strings.Contains(line, "clock") {
+		byChance := strings.HasPrefix(filepath.Base(args[2]), "chance-")
+		if !byChance || strings.Contains(line, "clock") { // to look for its source takes long
 			return nil
 		}
 		s, err := parseSettings(args[0], args[1:], io.Discard)
-		if err != nil || len(s.faults) < 4 || seen[line] {
+		if err != nil || len(s.Faults) < 4 || seen[line] {
 			t.Fatalf("%s: %+v, %v; played before: %t", line, s, err, seen[line])
 		}
 		if seen[line] = true; len(seen) == runs {
@@ -73,8 +75,8 @@ func TestByChance(t *testing.T) {
 		}
 		return nil
 	}
-	o := allOptions{Hours: 1, Seed: 1, Dir: t.TempDir(), Server: os.Args[0]}
-	if err := all(ctx, o, parse, io.Discard, io.Discard); len(seen) < runs {
+	o := runner.AllOptions{Hours: 1, Seed: 1, Dir: t.TempDir(), Server: os.Args[0]}
+	if err := runner.All(ctx, o, parse, io.Discard, io.Discard); len(seen) < runs {
 		t.Errorf("%d of %d runs: %v", len(seen), runs, err)
 	}
 }
@@ -98,18 +100,18 @@ func TestAgain(t *testing.T) {
 		{"-faults", "none", "-move=false", "-plant", "-proxy", "--", "--save", ""},
 	} {
 		s, err := parseSettings("test", args, io.Discard)
-		if s == nil || s.faults == nil != (args[1] == "none") {
+		if s == nil || s.Faults == nil != (args[1] == "none") {
 			t.Fatalf("%q: %+v, %v", args, s, err)
 		}
-		again, _ := parseSettings("test", s.again()[1:], io.Discard)
-		if !slices.Equal(again.again(), s.again()) {
-			t.Errorf("%q becomes %q", s.again(), again.again())
+		again, _ := parseSettings("test", s.Args()[1:], io.Discard)
+		if !slices.Equal(again.Args(), s.Args()) {
+			t.Errorf("%q becomes %q", s.Args(), again.Args())
 		}
 	}
 	s, _ := parseSettings("test", []string{"-server", "mine"}, io.Discard)
-	contain(t, commandLine(s.again()), "-server mine")
+	contain(t, report.CommandLine(s.Args()), "-server mine")
 	want := "redoubt-jepsen test -- --save ''"
-	if got := commandLine([]string{"test", "--", "--save", ""}); got != want {
+	if got := report.CommandLine([]string{"test", "--", "--save", ""}); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }
@@ -141,7 +143,7 @@ func TestNothingToJudge(t *testing.T) {
 	if err := os.WriteFile(empty, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := recheck(empty, io.Discard); err == nil || errors.Is(err, errWrong) {
+	if err := runner.Recheck(empty, io.Discard); err == nil || errors.Is(err, report.ErrWrong) {
 		t.Errorf("an empty history: %v", err)
 	}
 }

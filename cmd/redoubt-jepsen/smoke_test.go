@@ -13,6 +13,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	redisserver "github.com/redoubtdb/redoubt/jepsen/redis"
+	"github.com/redoubtdb/redoubt/jepsen/runner"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/jepsen/workload"
 	"github.com/redoubtdb/redoubt/resp/client"
@@ -80,7 +81,7 @@ func TestShortRun(t *testing.T) {
 		}
 	})
 	t.Run("visit", func(t *testing.T) {
-		t.Setenv(passwordVariable, "secret")
+		t.Setenv(runner.PasswordVariable, "secret")
 		s := redisserver.StartAlone(t, "--requirepass", "secret")
 		run(t, 0, "test", "-addr", s.Addr, "-seconds", "2", "-out", t.TempDir())
 		conn, err := client.Open(t.Context(), proc.Dial, s.Addr, patience)
@@ -95,12 +96,12 @@ func TestShortRun(t *testing.T) {
 	})
 	t.Run("visit with failovers", func(t *testing.T) {
 		c, err := proc.New(filepath.Join(dir, "redoubt-server"), t.TempDir(),
-			usualMasters*usualMembers)
+			runner.UsualMasters*runner.UsualMembers)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if err := c.Form(usualMembers - 1); err != nil {
+		if err := c.Form(runner.UsualMembers - 1); err != nil {
 			t.Fatal(err)
 		}
 		roles := func() (all string) {
