@@ -1,6 +1,7 @@
 package metaraft
 
 import (
+	"bytes"
 	"io"
 
 	"github.com/redoubtdb/redoubt/persistence"
@@ -66,40 +67,56 @@ func (m *Member) Latest() (latest, committed *slotmap.Map) {
 	return latest, committed
 }
 
-// MapAt returns the map to which this member's log gives a version, committed or not. It is nil if
-// the log ends before that, or a later one has been applied.
-func (m *Member) MapAt(version uint64) *slotmap.Map {
-	now, index := m.machine.state()
-	m.replica.HasAfter(index, func(data []byte) bool {
-		if now != nil && now.Version >= version {
-			return true
-		}
-		now = mapAfter(now, data)
-		return false
-	})
-	if now == nil || now.Version != version {
-		return nil
-	}
-	return now
-}
-
 // StorePrefix begins the name of each store of a metadata group.
 const StorePrefix = "meta-"
 
 // StoredMaps is Member.Latest for a closed member.
 func StoredMaps(store *persistence.GroupStore) (latest, committed *slotmap.Map, err error) {
 	version := markedVersion(store.Marks)
+	latest, err = replay(store, func(m *slotmap.Map, inSnapshot bool) {
+		if inSnapshot || m.Version <= version {
+			committed = m
+		}
+	})
+	return latest, committed, err
+}
+
+// StoredAfter returns the map to which a closed member's whole log leads, if that descends from a
+// committed map. Otherwise it returns that map: the log ends before it, or other entries were
+// committed in place of its last ones.
+func StoredAfter(store *persistence.GroupStore, committed *slotmap.Map) (*slotmap.Map, error) {
+	descends := false
+	latest, err := replay(store, func(m *slotmap.Map, _ bool) {
+		if m.Version == committed.Version && !descends {
+			own, _ := m.MarshalJSON() // strings and numbers cannot fail
+			other, _ := committed.MarshalJSON()
+			descends = bytes.Equal(own, other)
+		}
+	})
+	if err != nil || !descends {
+		return committed, err
+	}
+	return latest, nil
+}
+
+// replay calls visit with the map of a closed member's snapshot, and with the map after each entry.
+// It returns the last one.
+func replay(
+	store *persistence.GroupStore, visit func(m *slotmap.Map, inSnapshot bool),
+) (latest *slotmap.Map, err error) {
 	err = replica.ReadStore(store, func(r io.Reader) error {
 		body, err := readSnapshot(r)
-		latest, committed = body.Map, body.Map
+		if latest = body.Map; latest != nil {
+			visit(latest, true)
+		}
 		return err
 	}, func(_ replica.Entry, data []byte) error {
-		if latest = mapAfter(latest, data); latest != nil && latest.Version <= version {
-			committed = latest
+		if latest = mapAfter(latest, data); latest != nil {
+			visit(latest, false)
 		}
 		return nil
 	})
-	return latest, committed, err
+	return latest, err
 }
 
 // mapAfter returns the map that results from applying an entry to now; now itself if the entry is

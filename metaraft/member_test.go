@@ -2,7 +2,6 @@ package metaraft_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"math"
 	"slices"
@@ -284,27 +283,38 @@ func TestLogIsBoundedByBytes(t *testing.T) {
 	})
 }
 
-// A restarted member without a leader has applied nothing. It finds the map of any version in its
-// log, with the same bytes as at that time.
-func TestMapAt(t *testing.T) {
-	inBubble(t, 3, func(t *testing.T, c *cluster) {
+// A closed member's log counts as far as it goes, but only if it leads through the committed map.
+func TestStoredAfter(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *cluster) {
 		n := c.nodes["n1"]
-		c.eventuallyVoters(n, "n1:i1", "n2:i1", "n3:i1")
-		saved := n.member.Map()
 		first := c.change("n1", slotmap.AssignSlots("g-n1", slotRange(0, 99)))
-		last := c.change("n1", slotmap.AssignSlots("g-n1", slotRange(100, 199)))
-		for _, each := range c.nodes {
-			each.stop()
+		other, _ := first.Apply(slotmap.AssignSlots("g-n1", slotRange(500, 599)))
+		c.change("n1", slotmap.AssignSlots("g-n1", slotRange(100, 199)))
+		last := c.change("n1", slotmap.AssignSlots("g-n1", slotRange(200, 299)))
+		beyond, _ := last.Apply(slotmap.AssignSlots("g-n1", slotRange(300, 399)))
+		n.stop()
+		store, err := n.disk.OpenGroup("meta", metaraft.StoreOptions())
+		if err != nil {
+			t.Fatal(err)
 		}
-		n.start(nil, saved)
-		for _, m := range []*slotmap.Map{first, last} {
-			want, _ := json.Marshal(m)
-			if got, _ := json.Marshal(n.member.MapAt(m.Version)); string(got) != string(want) {
-				t.Errorf("version %d is %s, wanted %s", m.Version, got, want)
+		defer store.Close()
+		for committed, want := range map[*slotmap.Map]int{first: 300, other: 200, beyond: 400} {
+			if m, err := metaraft.StoredAfter(store, committed); err != nil || m.Assigned() != want {
+				t.Errorf("after version %d: %d slots, want %d: %v",
+					committed.Version, m.Assigned(), want, err)
 			}
 		}
-		if m := n.member.MapAt(last.Version + 100); m != nil {
-			t.Errorf("version %d is returned for one beyond the log", m.Version)
+	})
+}
+
+// The kinds of change that only release 0.2.0 makes get into no log of the third level.
+func TestLegacyChangesAreRefused(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *cluster) {
+		n := c.nodes["n2"].member
+		c.eventually("the level has risen", func() bool { return n.Map().Allows(slotmap.LevelThird) })
+		takeover := slotmap.Change{Kind: slotmap.KindTakeover, Group: "g-n2", ID: "n2", Term: 1}
+		if _, err := n.Change(t.Context(), takeover); !errors.Is(err, slotmap.ErrBadChange) {
+			t.Errorf("the answer is %v", err)
 		}
 	})
 }

@@ -25,6 +25,7 @@ type encodedMap struct {
 	Migrations []*Migration `json:"migrations,omitempty"`
 	Rebuilds   []Rebuild    `json:"rebuilds,omitempty"`
 	Removed    []string     `json:"removed,omitempty"`
+	Succeeded  []string     `json:"succeeded,omitempty"`
 }
 
 type slotRun struct {
@@ -45,7 +46,7 @@ func (m *Map) MarshalJSON() ([]byte, error) {
 		Level: m.Level, ClusterID: m.ClusterID, Version: m.Version, Epoch: m.Epoch, Fence: m.Fence,
 		Nodes: m.nodes, Groups: m.groups, Slots: m.runs(), Libraries: m.libraries,
 		Users: m.users, UsersAt: m.usersAt, Migrations: m.migrations,
-		Rebuilds: m.rebuilds, Removed: m.removed,
+		Rebuilds: m.rebuilds, Removed: m.removed, Succeeded: m.succeeded,
 	})
 }
 
@@ -84,7 +85,7 @@ func Decode(b []byte) (*Map, error) {
 	d := &draft{Map: Map{
 		ClusterID: e.ClusterID, Version: e.Version, Epoch: e.Epoch, Fence: e.Fence, Level: e.Level,
 		nodes: e.Nodes, groups: e.Groups, users: e.Users, usersAt: e.UsersAt,
-		migrations: e.Migrations, rebuilds: e.Rebuilds, removed: e.Removed,
+		migrations: e.Migrations, rebuilds: e.Rebuilds, removed: e.Removed, succeeded: e.Succeeded,
 	}}
 	d.setLibraries(e.Libraries)
 	for _, run := range e.Slots {

@@ -50,6 +50,7 @@ const (
 	//   - Members of data groups tell their clocks (shardgroup/clock.go).
 	//   - AddNode fails with ErrUsers if the joining node would lose a user.
 	//   - The map remembers removed nodes, and AddNode refuses them without Change.Again.
+	//   - A map lists the clusters that it succeeds (Recovered), and a config file may have a seal.
 	LevelThird Level = 3
 
 	// BaseLevel is known to every build that can run beside this one, so what it adds is written

@@ -28,6 +28,7 @@ type Map struct {
 	migrations []*Migration // in the order in which they began
 	rebuilds   []Rebuild    // of the metadata group, in order
 	removed    []string     // server ids of the last maxRemoved nodes that were removed, in order
+	succeeded  []string     // ids of the clusters that recoveries have ended, in order
 
 	users   []*User // sorted by name
 	usersAt uint64  // version in which they changed last; 0: never

@@ -146,7 +146,7 @@ func (i *Identity) Move(cluster, key string, m json.RawMessage) error {
 	return i.Amend(func(r *Record) {
 		if r.Cluster != cluster {
 			r.noteClusterEnded()
-			r.Replaces, r.LostToo, r.provisional = "", nil, false
+			r.Replaces, r.LostToo, r.provisional, r.Seal = "", nil, false, nil
 		}
 		r.Cluster, r.Key, r.OpenJoin, r.Map = cluster, key, OpenJoin{}, m
 		if r.Replaces != "" { // a rebuilt metadata group may not have heard of the new name

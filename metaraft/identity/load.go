@@ -103,7 +103,7 @@ func afterDataLoss(r *Record, file []byte) *Record {
 		r.noteClusterEnded()
 		return r.successor(r.Node, users)
 	}
-	r.provisional, r.formerFile = true, file
+	r.provisional, r.formerFile, r.Seal = true, file, nil
 	if r.Replaces != "" {
 		r.LostToo = append(r.LostToo, r.Incarnation)
 	} else {

@@ -52,6 +52,7 @@ type Record struct {
 	FormerIDs     []string `json:"was,omitempty"`
 
 	Kept KeptUsers `json:"kept,omitzero"`
+	Seal *Seal     `json:"seal,omitempty"`
 
 	Starts uint64 `json:"starts,omitempty"` // how often this node has started: starts.go
 	Sum    uint32 `json:"sum"`              // crc32c of the other fields: see sum

@@ -140,6 +140,8 @@ func (b *Bus) judge(h *preamble, self Identity, conn net.Conn) error {
 		return ErrDenied
 	case h.stranger():
 		return b.admitStranger(conn)
+	case h.from.Cluster != self.Cluster && b.deps.Succeeds != nil && b.deps.Succeeds(h.from.Cluster):
+		return ErrRecovered
 	case h.from.Cluster != self.Cluster:
 		return ErrForeignCluster
 	case h.access() == accessReturning:

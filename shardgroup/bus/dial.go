@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 )
@@ -97,6 +98,9 @@ func (b *Bus) greetWithin(ctx context.Context, conn *link, h *preamble) (Identit
 	peer, err := greet(conn, h, b.secret(h.access()))
 	if !stop() && err == nil {
 		err = ctx.Err()
+	}
+	if errors.Is(err, ErrRecovered) && !h.stranger() && b.deps.OnRecovered != nil {
+		b.deps.OnRecovered(h.from, peer)
 	}
 	if err != nil {
 		return Identity{}, err

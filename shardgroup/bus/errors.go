@@ -28,6 +28,8 @@ var (
 	ErrAuth = errors.New("authentication failed")
 	// ErrForeignCluster is returned when the peer is in another cluster.
 	ErrForeignCluster = errors.New("peer is in another cluster")
+	// ErrRecovered is returned when the peer is in a cluster that succeeds ours.
+	ErrRecovered = errors.New("the cluster was recovered under another id")
 	// ErrWrongNode is returned when another node listens at that address.
 	ErrWrongNode = errors.New("another node answers at that address")
 	// ErrWrongIncarnation is returned when that node lives in another
@@ -73,6 +75,7 @@ func refusals() []refusal {
 		{"version", ErrVersion},
 		{"auth", ErrAuth},
 		{"cluster", ErrForeignCluster},
+		{"recovered", ErrRecovered},
 		{"node", ErrWrongNode},
 		{"incarnation", ErrWrongIncarnation},
 		{"channel", ErrNoChannel},

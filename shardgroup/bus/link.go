@@ -167,15 +167,29 @@ func (b *Bus) forget(l *link) {
 // Disconnect closes the connections that were made to a member at addr, which it has left. Dials to
 // that address begin anew.
 func (b *Bus) Disconnect(serverID, addr string) {
-	var links []*link
 	b.mu.Lock()
 	for d := range b.dials {
 		if d.serverID == serverID && d.addr == addr {
 			d.cancel()
 		}
 	}
+	b.mu.Unlock()
+	b.closeLinks(func(l Link) bool {
+		return l.Outgoing && l.Addr == addr && l.Peer.ServerID() == serverID
+	})
+}
+
+// CloseLinks closes the connections with the peers that match. The peer of a connection in its
+// handshake is the zero Identity.
+func (b *Bus) CloseLinks(match func(peer Identity) bool) {
+	b.closeLinks(func(l Link) bool { return match(l.Peer) })
+}
+
+func (b *Bus) closeLinks(match func(Link) bool) {
+	var links []*link
+	b.mu.Lock()
 	for l := range b.links {
-		if l.info.Outgoing && l.info.Addr == addr && l.info.Peer.ServerID() == serverID {
+		if match(l.info) {
 			links = append(links, l)
 		}
 	}

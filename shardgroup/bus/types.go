@@ -187,6 +187,11 @@ type Deps struct {
 	// Harmless reports whether it does no harm if a cluster sends the clients of one of its members
 	// to this node. It is all that a caller without the secret is told (IsForeign). nil says no.
 	Harmless func(cluster, serverID string) bool
+	// Succeeds reports whether our cluster succeeds that of a caller, which then gets ErrRecovered.
+	// nil says no.
+	Succeeds func(cluster string) bool
+	// OnRecovered, if set, is called when a peer has refused a connection of self with ErrRecovered.
+	OnRecovered func(self, peer Identity)
 	// PasswordHint is logged when passwords differ, and tells the operator how to fix that.
 	PasswordHint string
 	// ErrorCode gives the stable code of an error that a handler returned, "" if it has none. If
