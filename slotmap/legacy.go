@@ -357,12 +357,3 @@ func applySkipEntry(d *draft, c Change) error {
 	g.Skipped = append(g.Skipped, *c.Entry)
 	return nil
 }
-
-// MayHaveMigrated reports whether the slot was in a migration when the metadata group was rebuilt,
-// and the map has taken no step with it since.
-func (m *Map) MayHaveMigrated(slot uint16) bool {
-	return slices.ContainsFunc(m.migrations, func(g *Migration) bool {
-		return g.Why == "the metadata group was rebuilt" && g.From == m.Owner(slot) &&
-			Contains(g.Slots, slot) && m.SlotEpoch(slot) < g.Ended
-	})
-}
