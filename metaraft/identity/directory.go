@@ -28,7 +28,8 @@ type diskIdentity struct {
 	// Stores lists the groups that this incarnation has taken part in. One that is
 	// listed and has no directory was lost: its votes are forgotten.
 	Stores []string `json:"stores,omitempty"`
-	Sum    uint32   `json:"sum"` // crc32c of the identity with Sum 0
+	Map    notedMap `json:"map,omitzero"`
+	Sum    uint32   `json:"sum"` // crc32c of the identity with Sum 0, and without Map
 }
 
 func loadDiskIdentity(s FileReader) (*diskIdentity, error) {
@@ -43,7 +44,8 @@ func loadDiskIdentity(s FileReader) (*diskIdentity, error) {
 	if err := json.Unmarshal(b, &d); err != nil {
 		return nil, damagedIdentity(s, err)
 	}
-	if sum, err := d.sum(); err != nil || sum != d.Sum || d.Node == "" || d.Incarnation == "" {
+	sum, err := d.sum()
+	if err != nil || sum != d.Sum || !d.Map.isIntact() || d.Node == "" || d.Incarnation == "" {
 		return nil, damagedIdentity(s, errors.Join(err, errors.New("its checksum does not match")))
 	}
 	return &d, nil
@@ -68,7 +70,7 @@ func saveDiskIdentity(s persistence.Storage, d *diskIdentity) error {
 
 // sum is the checksum of the identity.
 func (d diskIdentity) sum() (uint32, error) {
-	d.Sum = 0
+	d.Sum, d.Map = 0, notedMap{}
 	plain, err := json.Marshal(d)
 	return crc32.Checksum(plain, crc32.MakeTable(crc32.Castagnoli)), err
 }

@@ -23,7 +23,8 @@ import (
 // Identity is who this node is: what the cluster config file says, and the data directory.
 type Identity struct {
 	storage persistence.Storage
-	current atomic.Pointer[Record] // is replaced, and never changed
+	current atomic.Pointer[Record]   // is replaced, and never changed
+	noted   atomic.Pointer[notedMap] // what identityFile has; is replaced under mu
 
 	mu       lock    // held while the config file or identityFile is written; guards what follows
 	next     *Record // the record that an unfinished reset will install
@@ -34,6 +35,7 @@ type Identity struct {
 func New(s persistence.Storage, r *Record) *Identity {
 	i := &Identity{storage: s, mu: make(lock, 1)}
 	i.current.Store(r)
+	i.noted.Store(new(notedMap))
 	return i
 }
 

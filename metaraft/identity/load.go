@@ -25,7 +25,12 @@ func Load(s persistence.Storage, newest slotmap.Level, log *slog.Logger) (*Ident
 	if err := checkNotes(s, r); err != nil {
 		return nil, err
 	}
-	return New(s, r), nil
+	i := New(s, r)
+	disk, err := loadDiskIdentity(s)
+	if disk != nil {
+		i.noted.Store(&disk.Map)
+	}
+	return i, err
 }
 
 // loadRecord finds out who this node is. What a lost or emptied disk means is decided
@@ -83,6 +88,9 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*Record, error) {
 		return nil, fmt.Errorf("the data directory belongs to node %s:%s, "+
 			"the cluster config file to %s:%s: two nodes must not share a cluster-config-file",
 			disk.Node, disk.Incarnation, r.Node, r.Incarnation)
+	}
+	if err := checkCluster(s, r, disk); err != nil {
+		return nil, err
 	}
 	if err := checkStarts(s, r); err != nil {
 		return nil, err

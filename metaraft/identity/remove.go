@@ -71,6 +71,7 @@ func (i *Identity) BeginAnew(hard, ended bool, users []*slotmap.User) error {
 		return i.resetErr
 	}
 	i.current.Store(i.next.afterReset())
+	i.noted.Store(new(notedMap))
 	i.next = nil
 	return nil
 }

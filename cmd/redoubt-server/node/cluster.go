@@ -328,6 +328,29 @@ func (gs *groups) saveMapLocked() error {
 	})
 }
 
+// noteMapLocked keeps members from opening under an older map than the present one. It is called
+// before a store is sealed, reopened or removed. The caller holds mu.
+func (gs *groups) noteMapLocked() error {
+	m := gs.topology.Map()
+	// This only spares the next start a wait, and a full disk must not keep a store from going.
+	if err := gs.saveMapLocked(); err != nil {
+		gs.log.Warn("the cluster config file cannot be written", "error", err)
+	}
+	return gs.identity.NoteMap(m)
+}
+
+// awaitsNewerMap reports whether m is too old for the stores, and logs that once. The caller holds
+// mu.
+func (gs *groups) awaitsNewerMap(m *slotmap.Map) bool {
+	old := gs.identity.IsOld(m)
+	if old && !gs.hasOldMap {
+		gs.log.Warn("the map in the cluster config file is older than the data directory: " +
+			"this node opens no data until it has a newer one")
+	}
+	gs.hasOldMap = old
+	return old
+}
+
 // lastVoter reports whether this node is the only voter of the metadata group, so that its cluster
 // ends with it. Nodes that have just joined are learners, and do not count.
 func (gs *groups) lastVoter() bool {

@@ -128,6 +128,7 @@ type groups struct {
 	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a node
 	originRetry   originRetry        // of a TAKEOVER that waits for a member with the keys
 	closing       bool
+	hasOldMap     bool       // see awaitsNewerMap
 	lacksSpace    bool       // something could not be started or written since the disk is full
 	retryAt       retryTimes // of members that have found the disk full
 }
@@ -205,6 +206,9 @@ func (gs *groups) reconcile() (settled bool) {
 	}
 	if me.IsReplacedIn(m) {
 		return false // the map's roles, such as the origin of a TAKEOVER, are the successor's
+	}
+	if gs.awaitsNewerMap(m) {
+		return false
 	}
 	gs.retryDeletions(m)
 	gs.resumeOlder(m)
@@ -592,12 +596,8 @@ func (gs *groups) stopGroup(s memberKey, wipe bool) {
 // deleteStore removes the store of a closed member. Only wipe, which removes all stores, does
 // without it. The caller holds mu.
 func (gs *groups) deleteStore(s memberKey) error {
-	// Save the map first. With an older map a restart would start this member again, empty, and it
-	// might follow a deposed leader (see newcomers in package replica). Nor would it tell a lost
-	// origin of the later generation (isSuperseded). If saving fails, remove the store all the same:
-	// the disk may be full.
-	if err := gs.saveMapLocked(); err != nil {
-		gs.log.Warn("the cluster config file cannot be written", "error", err)
+	if err := gs.noteMapLocked(); err != nil {
+		return err
 	}
 	if err := gs.identity.DropStore(s.store()); err != nil {
 		return err
@@ -620,8 +620,7 @@ func (gs *groups) retryDeletions(m *slotmap.Map) {
 		if roleOf(m, gs.identity.Record().Node, s.group) == s.role {
 			return true
 		}
-		// Unlike deleteStore alone, keep the store until the map is saved.
-		return gs.saveMapLocked() == nil && gs.deleteStore(s) == nil
+		return gs.deleteStore(s) == nil
 	})
 }
 
@@ -636,6 +635,10 @@ func (gs *groups) removeStrayStores() {
 	for _, name := range names {
 		if !isStrayMeta(name, gs.topology.Map()) {
 			continue
+		}
+		if err := gs.identity.NoteMap(gs.topology.Map()); err != nil {
+			gs.log.Warn("keeping a stray store", "store", name, "error", err)
+			return
 		}
 		gs.log.Info("removing the metadata of a former cluster", "store", name)
 		if err := gs.identity.DropStore(name); err != nil {
