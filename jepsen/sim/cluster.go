@@ -56,6 +56,7 @@ type Cluster struct {
 	// true the process dies there.
 	Applying atomic.Pointer[func(host int, entry []byte) bool]
 	Probe    probe
+	guard    atomic.Pointer[Load] // see GuardLastCopies
 	// Wrap, if a test has set it, is given each connection that a node has dialed to an address.
 	Wrap atomic.Pointer[func(conn net.Conn, from *Host, to string) net.Conn]
 }
@@ -72,8 +73,10 @@ type Host struct {
 	stoppedAt atomic.Pointer[time.Time] // see StopClocks; nil: they run
 	Full      atomic.Bool               // its disk has nothing but the reserve
 	Short     atomic.Bool               // its disk has shortRoom beside the reserve
-	died      atomic.Int64              // how often its process has died
-	cost      atomic.Pointer[entryCost]
+	// an operator takes it for lost: its disk has no copy that counts
+	Lost atomic.Bool
+	died atomic.Int64 // how often its process has died
+	cost atomic.Pointer[entryCost]
 	// Newest is the highest level that its next node knows, as if its build were older; 0: all.
 	Newest slotmap.Level
 	// inner is the address from which its node seems to call, as in a container; "": its name.
@@ -108,7 +111,8 @@ func (h *Host) lookUp() string {
 // storage is a host's disk as its node sees it.
 type storage struct {
 	*memstore.Memory
-	host *Host
+	host    *Host
+	cluster *Cluster
 }
 
 // Room implements persistence.SpaceReporter.
@@ -286,7 +290,7 @@ func (c *Cluster) StartOn(h *Host, i int) error {
 	log := slog.New(&processLog{c.Log.Handler(), h, h.died.Load()})
 	net := c.Net.Host(h.Name)
 	h.Node, err = node.Start(node.Deps{
-		Storage: storage{h.Disk, h}, Bus: named{net, c, h}, Listen: net.Listen,
+		Storage: storage{h.Disk, h, c}, Bus: named{net, c, h}, Listen: net.Listen,
 		Logger:   log.With("host", h.Name),
 		Clock:    func() int64 { return h.now().UnixMilli() + h.skew.Load() },
 		Applying: func(entry []byte) { h.cost.Load().wait(entry); c.beforeApply(i, entry) },
@@ -535,9 +539,6 @@ func (c *Cluster) Settle(limit time.Duration) error {
 
 // Unsettled says what is not as it should be, "" when all is.
 func (c *Cluster) Unsettled() string {
-	if !c.All(c.hasLatestMetaGroup) {
-		return "a host has not heard that the metadata group was rebuilt"
-	}
 	for i, h := range c.Hosts {
 		if h.Node == nil {
 			continue
@@ -560,16 +561,6 @@ func (c *Cluster) hasLeadersMap(i int) bool {
 	return c.All(func(j int) bool {
 		return c.Node(j).Self() != c.Node(i).MetaLeader() ||
 			c.Node(j).Map().Version <= c.Node(i).Map().Version
-	})
-}
-
-// hasLatestMetaGroup reports whether no host of the cluster of host i is in a later metadata group.
-// After a partition the old group and a rebuilt one can each be settled, with a leader of its own.
-func (c *Cluster) hasLatestMetaGroup(i int) bool {
-	own := c.Node(i).Map()
-	return c.All(func(j int) bool {
-		m := c.Node(j).Map()
-		return m.ClusterID != own.ClusterID || m.MetaGroup() <= own.MetaGroup()
 	})
 }
 

@@ -21,8 +21,9 @@ type Load struct {
 	once    sync.Once
 	wg      sync.WaitGroup
 
-	mu    sync.Mutex // guards the tallies
-	tally []*tally
+	mu      sync.Mutex // guards what follows
+	tally   []*tally
+	deleted []string // see GuardLastCopies
 }
 
 // tally is what one client knows.
@@ -182,6 +183,9 @@ func (l *Load) Check() Accounts {
 			}
 		}
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a.Wrong = append(a.Wrong, l.deleted...)
 	slices.Sort(a.Wrong)
 	return a
 }

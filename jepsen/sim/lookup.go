@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -179,4 +180,48 @@ func (c *Cluster) VotesWithKeys(master, host int) bool {
 				return m.Node == c.Node(host).Self() && m.Voter && !m.Witness
 			})
 	})
+}
+
+// ID is the id of a host's node, also while that is down; "" if its config file is gone.
+func (c *Cluster) ID(host int) slotmap.NodeID {
+	if n := c.Hosts[host].Node; n != nil {
+		return n.Self()
+	}
+	var file struct{ Node slotmap.NodeID }
+	if b, err := c.Hosts[host].Disk.Copy().LoadConfig(); err == nil {
+		_ = json.Unmarshal(b, &file)
+	}
+	return file.Node
+}
+
+// Running lists the hosts whose nodes are up.
+func (c *Cluster) Running() []int {
+	return slices.DeleteFunc(c.AllBut(), func(h int) bool { return c.Hosts[h].Node == nil })
+}
+
+// OnlyOn lists the data groups whose leader has applied, and so may have acknowledged, an entry
+// that is on no disk but those of some hosts.
+func (c *Cluster) OnlyOn(hosts ...int) (groups []slotmap.GroupID) {
+	for _, i := range c.Running() {
+		for _, l := range c.Node(i).Leaderships() {
+			last, ok := c.Node(i).Applied(l)
+			if !ok {
+				continue
+			}
+			term, _ := c.Hosts[i].Disk.Holds(last.Store, last.Index)
+			if !slices.ContainsFunc(c.AllBut(hosts...), func(h int) bool {
+				return c.Hosts[h].holds(l.Store(false), last.Index, term) ||
+					c.Hosts[h].holds(l.Store(true), last.Index, term)
+			}) {
+				groups = append(groups, l.Group)
+			}
+		}
+	}
+	return groups
+}
+
+// holds reports whether a store has an entry in its log, or in a snapshot.
+func (h *Host) holds(store string, index, term uint64) bool {
+	own, ok := h.Disk.Holds(store, index)
+	return ok && (own == 0 || term == 0 || own == term)
 }

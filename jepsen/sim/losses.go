@@ -38,6 +38,17 @@ func (l *Losses) IsOver(one *Loss) bool {
 	return !one.until.IsZero()
 }
 
+// Excuse lets the writes to some slots be lost, and the slots have two owners, until end is called.
+func (l *Losses) Excuse(slots ...slotmap.Range) (end func()) {
+	one := &Loss{Slots: slots, Unaware: []int{-1}}
+	l.Add(one)
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		one.until = time.Now()
+	}
+}
+
 // Cover reports whether a write to a key at that time, or before, may be lost.
 func (l *Losses) Cover(key string, at time.Time) bool {
 	return l.coverSlot(slotmap.KeySlot([]byte(key)), at)
@@ -57,6 +68,9 @@ func (l *Losses) Look(c *Cluster) {
 	defer l.mu.Unlock()
 	for _, one := range l.all {
 		one.Unaware = slices.DeleteFunc(one.Unaware, func(h int) bool {
+			if h < 0 {
+				return false
+			}
 			n := c.Hosts[h].Node
 			if n == nil {
 				return false

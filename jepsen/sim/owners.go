@@ -2,9 +2,11 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Owners looks for two that claim the same thing: a slot, served by right of a lease, or
@@ -50,7 +52,7 @@ func (o *Owners) Slot(c *Cluster, slot uint16) {
 		if !ok || h.Spare && len(h.Node.Map().Nodes()) == 1 { // a cluster by itself
 			continue
 		}
-		if first >= 0 && c.Hosts[first].Node.Map().ClusterID != h.Node.Map().ClusterID {
+		if first >= 0 && !related(c.Hosts[first].Node.Map(), h.Node.Map()) {
 			continue // two spares have met, and are a cluster by themselves
 		}
 		if first >= 0 {
@@ -61,6 +63,12 @@ func (o *Owners) Slot(c *Cluster, slot uint16) {
 		}
 		first, firstTerm = i, term
 	}
+}
+
+// related reports whether two maps are of one cluster, or of a cluster and its successor.
+func related(a, b *slotmap.Map) bool {
+	return a.ClusterID == b.ClusterID ||
+		slices.ContainsFunc(a.Groups(), func(g *slotmap.Group) bool { return b.Group(g.ID) != nil })
 }
 
 // holds reports whether a node would answer a read of the slot without asking anybody.

@@ -436,8 +436,7 @@ func TestSurvivorWithoutBindForgets(t *testing.T) {
 		lost := []string{string(c.Node(1).Self()), string(c.Node(2).Self())}
 		c.KillAll()
 		simtest.Restart(t, c, 0)
-		simtest.RebuildMeta(t, c, 0)
-		simtest.TakeOver(t, c, 0)
+		simtest.Recover(t, c, 0, 1, 2)
 		for _, id := range lost {
 			simtest.Do(t, c, 0, "CLUSTER", "FORGET", id)
 		}

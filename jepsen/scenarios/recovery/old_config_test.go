@@ -19,10 +19,8 @@ func TestOldConfigFileAfterARebuild(t *testing.T) {
 		}
 		putBack := simtest.BackUpConfig(t, c, stays)
 		c.Kill(1 - stays)
-		simtest.RebuildMeta(t, c, stays)
-		if err := c.Start(1 - stays); err != nil {
-			t.Fatal(err)
-		}
+		simtest.Recover(t, c, stays, 1-stays)
+		simtest.Rejoin(t, c, 1-stays)
 		simtest.Sees(t, c, stays, "before", 0, 1)
 		c.Kill(stays)
 		putBack()
@@ -55,41 +53,6 @@ func TestOldConfigFileOfTheLastNode(t *testing.T) {
 			t.Error("the node goes by the map from before the rebuild")
 		}
 	})
-}
-
-// A copy of a replica's config file is from the time that a rebuild has missed. The node returns,
-// and later becomes the only member of another group. The old file does not take it out of that.
-func TestOldConfigFileDoesNotMoveAMaster(t *testing.T) {
-	simtest.Simulate(t, 5, 5, func(t *testing.T, c *sim.Cluster) {
-		const by, first, second, added = 0, 1, 2, 5
-		if err := c.AddSpares(1); err != nil {
-			t.Fatal(err)
-		}
-		slot, id := c.FirstSlot(second), sim.GroupOf(c, second)
-		simtest.Do(t, c, second, "SET", sim.KeyOf(slot), "kept")
-		simtest.IsolateUntilFailed(t, c, by, first)
-		simtest.Meet(t, c, added, first)
-		simtest.ReplicateSoon(t, c, added, first)
-		time.Sleep(5 * time.Second) // it has saved the map
-		putBack := simtest.BackUpConfig(t, c, added)
-		simtest.RebuildMeta(t, c, by)
-		c.Net.HealAll()
-		simtest.Await(t, "the return", func() bool { return c.Node(added).Map().MetaGroup() != 0 })
-		simtest.ReplicateSoon(t, c, added, second)
-		simtest.Await(t, "it is the master", func() bool {
-			c.Call(added, "CLUSTER", "FAILOVER")
-			return c.LeadsGroup(added, id)
-		})
-		simtest.ReplicateSoon(t, c, second, first)
-		simtest.Await(t, "it is the only member", func() bool {
-			g := c.Node(added).Map().Group(id)
-			return len(g.Members) == 1 && len(g.Former) == 0 && g.Witness == ""
-		})
-		c.Kill(added)
-		putBack()
-		simtest.Restart(t, c, added)
-		simtest.MustKeep(t, c, slot)
-	}, "--cluster-require-full-coverage", "no")
 }
 
 // An old config file has a password that was revoked since. Whoever logged in with it at the start
@@ -186,8 +149,9 @@ func takeOverAlone(t *testing.T, c *sim.Cluster, stays int) {
 	if !sim.Until(5*time.Second, func() bool {
 		return c.Node(stays).MetaLeader() == c.Node(stays).Self()
 	}) {
-		simtest.Refused(t, c, stays, "REBUILD-METADATA", "CLUSTER", "FAILOVER", "TAKEOVER")
-		simtest.RebuildMeta(t, c, stays)
+		simtest.Refused(t, c, stays, "RECOVER", "CLUSTER", "FAILOVER", "TAKEOVER")
+		simtest.Recover(t, c, stays, 1-stays)
+		return
 	}
 	simtest.TakeOver(t, c, stays)
 }

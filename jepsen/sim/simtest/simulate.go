@@ -132,7 +132,7 @@ func Finish(t *testing.T, c *sim.Cluster, l *sim.Load) {
 	t.Helper()
 	c.Net.HealAll()
 	for i := range c.Hosts {
-		if c.Hosts[i].Node == nil {
+		if c.Hosts[i].Node == nil && !c.Hosts[i].Lost.Load() {
 			if err := c.Start(i); err != nil {
 				t.Fatalf("restarting host %d: %v", i, err)
 			}
@@ -166,7 +166,7 @@ func Verify(t *testing.T, c *sim.Cluster) {
 	var results []cluster.VerifyResult
 	var err error
 	sim.Until(10*time.Second, func() bool {
-		results, err = c.Hosts[0].Node.Verify(t.Context())
+		results, err = c.Node(c.Running()[0]).Verify(t.Context())
 		return err == nil && !slices.ContainsFunc(results,
 			func(r cluster.VerifyResult) bool { return r.Err != "" })
 	})
