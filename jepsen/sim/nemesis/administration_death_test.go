@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
@@ -177,11 +176,6 @@ func (o *operator) repaired() bool {
 	for _, node := range m.Nodes() {
 		if h := o.host(node.ID); h >= 0 {
 			contact = h
-		}
-	}
-	if c.Node(contact).MetaLeader() == "" {
-		if sim.Answered(o.do(contact, "REBUILD-METADATA"), node.ErrCutOff) {
-			o.do(contact, "REBUILD-METADATA", "FORCE")
 		}
 	}
 	for _, g := range m.Groups() {

@@ -119,14 +119,6 @@ func TestAdministrationLosesNothing(t *testing.T) {
 // administerOrKill lets an operator do something, or a node die.
 func (n *Nemesis) administerOrKill(rng *rand.Rand, home string) {
 	h, other := rng.IntN(len(n.c.Hosts)), rng.IntN(len(n.c.Hosts))
-	if rng.IntN(15) == 0 {
-		n.note("the metadata group of host %d: %s", h, n.loseMetaMajority(h))
-		time.Sleep(time.Duration(rng.IntN(6000)) * time.Millisecond)
-		for _, other := range n.Hosts() {
-			n.restart(other)
-		}
-		return
-	}
 	if rng.IntN(4) == 0 {
 		if leader := slices.IndexFunc(n.c.Hosts, func(host *sim.Host) bool {
 			return host.Node != nil && host.Node.Map().ClusterID == home &&

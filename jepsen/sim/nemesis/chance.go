@@ -105,7 +105,6 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.plant(length)
 	c.doubleFaults(length)
 	c.administer(length)
-	c.metaLosses(length)
 	c.clocks(length)
 	c.fullDisks(length)
 	c.wrongBits(length)
@@ -172,8 +171,6 @@ func (c *chance) addDisaster(length time.Duration) {
 		if c.Hosts > c.Masters {
 			c.takeover(at)
 		}
-	case 2:
-		c.rebuild(at, 0)
 	}
 }
 

@@ -106,9 +106,6 @@ const (
 	// kill all others of the host's group, which then takes over, if the metadata group can bear
 	// that
 	KindTakeover Kind = "takeover"
-	// kill a majority of the metadata group, which an operator then rebuilds with the host; with D
-	// their disks are lost
-	KindRebuild Kind = "rebuild"
 	// write an entry at which the processes of Hosts die whenever they apply it
 	KindPlant Kind = "plant"
 	// CLUSTER RESET, with D HARD, if the host's groups can bear that

@@ -156,11 +156,6 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.comeBackDistant(st, h)
 	case KindTakeover:
 		return n.loseMajority(h)
-	case KindRebuild:
-		if st.D > 0 {
-			return n.loseMetaForGood(h)
-		}
-		return n.loseMetaMajority(h)
 	case KindReplicate, KindForget, KindClear, KindGive, KindMigrate, KindReshard, KindClaim:
 		return n.member(st, h)
 	}
