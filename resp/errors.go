@@ -117,6 +117,8 @@ const (
 	ErrSelectInCluster    = "ERR SELECT is not allowed in cluster mode"
 	ErrUnblockedNewMaster = "UNBLOCKED force unblock from blocking operation, instance state " +
 		"changed (master -> replica?)"
+	ErrHeld = "TRYAGAIN This master is held before an entry at which its process dies. " +
+		"Restart it with more memory, or give the entry up with CLUSTER RECOVER"
 	ErrUnblockedByClient = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 )
 
@@ -125,7 +127,7 @@ const (
 func IsRefusal(text []byte) bool {
 	return slices.ContainsFunc([]string{
 		ErrTryAgain, ErrEntryLooked, ErrServedLooked, ErrClusterDown, ErrClusterDownReads,
-		ErrSlotNotServed, ErrLoading, ErrReadOnlyReplica, ErrScriptAtReplica,
+		ErrSlotNotServed, ErrLoading, ErrHeld, ErrReadOnlyReplica, ErrScriptAtReplica,
 	}, func(refusal string) bool {
 		return len(text) >= len(refusal) && string(text[:len(refusal)]) == refusal
 	})

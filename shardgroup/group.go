@@ -64,6 +64,7 @@ type Options struct {
 	Node            slotmap.NodeID
 	ServerID        string // slotmap.ServerID or, with Witness, slotmap.WitnessID
 	Witness         bool
+	RetryHeld       bool // see replica.Options
 	NodeTimeout     time.Duration
 	RequestTimeout  time.Duration // how long a request may wait for consensus
 	SnapshotEntries uint64
@@ -198,7 +199,7 @@ func Open(d Deps, o Options) (*Group, error) {
 		SnapshotEntries: o.SnapshotEntries, TrailingEntries: o.TrailingEntries,
 		IsWitness: slotmap.IsWitnessID,
 		MayHold:   !o.Witness, Skipped: SkippedEntries(d.Topology.Map().Group(o.ID), o.Generation),
-		Term: lastTerm(d.Topology.Map(), o.ID),
+		RetryHeld: o.RetryHeld, Term: lastTerm(d.Topology.Map(), o.ID),
 	})
 	if err != nil {
 		_ = layer.Close()

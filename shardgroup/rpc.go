@@ -24,7 +24,7 @@ func (g *Group) handlers() map[string]bus.Handler {
 		"samples":       g.serveSamples,
 		"diverged":      g.serveDiverged,
 		"last":          g.serveLast,
-		"position":      g.servePosition,
+		progressMethod:  g.serveProgress,
 		"copy":          g.serveCopy,
 
 		clockMethod:   g.serveClock,

@@ -277,8 +277,8 @@ func (g *Group) exchangeLog(ctx context.Context, bytes uint64) error {
 	if leader == "" || leader == g.opt.ServerID {
 		return nil // no data member leads, so there is none to copy from
 	}
-	p := g.askPosition(ctx, leader, replica.Entry{})
-	if p == nil || p.Witness || p.Hold != nil || bytes < exchangeFactor*p.Bytes {
+	p := g.askProgress(ctx, leader)
+	if !p.hasState(1) || bytes < exchangeFactor*p.Bytes {
 		return nil
 	}
 	if g.ownFull(int(p.Bytes)) {

@@ -388,8 +388,10 @@ func (s *machineShard) Empty(n uint16) bool {
 	return s.machine.SlotLen(n) == 0
 }
 
-func (s *machineShard) Opened(uint16) bool     { return !s.shut.Load() }
-func (s *machineShard) Leading() bool          { return !s.follower.Load() }
+func (s *machineShard) Opened(uint16) bool { return !s.shut.Load() }
+func (s *machineShard) Leading() bool      { return !s.follower.Load() }
+func (s *machineShard) Held() bool         { return false }
+
 func (s *machineShard) Leader() slotmap.NodeID { return *s.leader.Load() }
 
 // Submit lets each request run by itself.

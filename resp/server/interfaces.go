@@ -41,6 +41,8 @@ type Shard interface {
 	Leading() bool
 	// Leader is the group's leader as far as this node can tell; "" when unknown.
 	Leader() slotmap.NodeID
+	// Held reports whether this node applies nothing, since it dies again and again at an entry.
+	Held() bool
 }
 
 // Submitter is implemented by a Shard that accepts requests asynchronously.

@@ -50,6 +50,7 @@ const (
 type leadership interface {
 	Leading() bool
 	Leader() slotmap.NodeID
+	Held() bool
 }
 
 // routes is one version of the map, with what routing on this node derives from it.
@@ -146,8 +147,12 @@ func (v *routes) route(
 	if own.Leading() {
 		return atLeader, ""
 	}
-	if q.readonly && !q.write && !q.leaderOnly {
+	held := own.Held()
+	if q.readonly && !q.write && !q.leaderOnly && !held {
 		return atReplica, ""
+	}
+	if held && own.Leader() == v.self {
+		return elsewhere, resp.ErrHeld
 	}
 	return elsewhere, v.moved(q, own.Leader(), cfg)
 }

@@ -17,9 +17,11 @@ import (
 type fakeLeadership struct {
 	leading bool
 	leader  slotmap.NodeID
+	held    bool
 }
 
 func (l fakeLeadership) Leading() bool          { return l.leading }
+func (l fakeLeadership) Held() bool             { return l.held }
 func (l fakeLeadership) Leader() slotmap.NodeID { return l.leader }
 
 // routingMap has this node and its partner with slots 0-99, another group with 100-199, and the
@@ -40,8 +42,9 @@ func routingMap(t *testing.T, all bool, more ...slotmap.Change) *routes {
 }
 
 func TestRoute(t *testing.T) {
-	master, replica := fakeLeadership{true, nodeSelf}, fakeLeadership{false, nodePartner}
-	elected, leaderless := fakeLeadership{false, nodeSelf}, fakeLeadership{false, ""}
+	master := fakeLeadership{leading: true, leader: nodeSelf}
+	replica := fakeLeadership{leader: nodePartner}
+	elected, leaderless := fakeLeadership{leader: nodeSelf}, fakeLeadership{leader: ""}
 	full := config.Cluster{RequireFullCoverage: true}
 	failed := slotmap.SetHealth(nodeOther, true)
 	tests := []struct {
@@ -104,6 +107,11 @@ func TestRoute(t *testing.T) {
 			all: true, cfg: full, text: "MOVED 5 10.0.0.2:7002"},
 		{name: "leading, readonly", q: routeQuery{slot: 5, asker: asker{readonly: true}},
 			own: master, all: true, cfg: full, want: atLeader},
+		{name: "held master", q: routeQuery{slot: 5}, all: true, cfg: full,
+			own: fakeLeadership{leader: nodeSelf, held: true}, text: resp.ErrHeld},
+		{name: "held replica, readonly", q: routeQuery{slot: 5, asker: asker{readonly: true}},
+			own: fakeLeadership{leader: nodePartner, held: true}, all: true, cfg: full,
+			text: "MOVED 5 10.0.0.2:7002"},
 		{name: "no leader", q: routeQuery{slot: 5}, own: leaderless, all: true, cfg: full,
 			text: resp.ErrClusterDown},
 		{name: "no leader, readonly", q: routeQuery{slot: 5, asker: asker{readonly: true}},

@@ -164,6 +164,8 @@ func (n *toyNode) Self() slotmap.NodeID            { _, id := n.at(); return id 
 func (n *toyNode) MetaLeader() slotmap.NodeID      { return n.Self() }
 func (n *toyNode) Leading() bool                   { return n.Leader() == n.Self() }
 func (n *toyNode) group() slotmap.GroupID          { return n.Map().Node(n.Self()).Group }
+func (n *toyNode) Held() bool                      { return false }
+
 func (n *toyNode) Leader() slotmap.NodeID {
 	if g := n.Map().GroupOf(n.Self()); g != nil {
 		return g.Leader

@@ -63,7 +63,6 @@ type machine struct {
 	bytes       atomic.Uint64                 // in entries since the last Snapshot
 	applyNanos  atomic.Int64                  // that those entries took
 	config      atomic.Pointer[Configuration] // the latest that is committed
-	recipients  atomic.Pointer[Configuration] // config; during a hold, all servers since its entry
 	removals    sync.Map                      // server id -> index of the entry that removed it
 	exposed     hazards
 
@@ -165,11 +164,6 @@ func (m *machine) removedAt(id string) uint64 {
 func (m *machine) noteConfiguration(c raft.Configuration) {
 	now := fromRaft(c)
 	m.config.Store(&now)
-	recipients := now
-	if _, held := m.suspects.held(); held {
-		recipients = now.union(m.recipients.Load())
-	}
-	m.recipients.Store(&recipients)
 }
 
 // Snapshot captures the state, if a snapshot may be taken now.

@@ -89,20 +89,6 @@ func (c Configuration) VoterIDs() (ids []string) {
 	return ids
 }
 
-// union returns the servers of both configurations. other may be nil.
-func (c Configuration) union(other *Configuration) Configuration {
-	if other == nil {
-		return c
-	}
-	c.Servers = slices.Clone(c.Servers)
-	for _, s := range other.Servers {
-		if _, in := c.Find(s.ID); !in {
-			c.Servers = append(c.Servers, s)
-		}
-	}
-	return c
-}
-
 func fromRaft(c raft.Configuration) Configuration {
 	out := Configuration{Servers: make([]Server, len(c.Servers))}
 	for i, s := range c.Servers {

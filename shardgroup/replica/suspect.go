@@ -28,34 +28,16 @@ import (
 //
 //   - Those that the log had when the process started: some of them were applied before.
 //   - carefulEntries after a place where a process has died.
-//   - All up to an entry at which the member has promised to hold.
+//   - All up to an entry at which the member is held.
 //
-// A hold can end in two ways, and shardgroup/hold.go finds out which:
+// No member gives an entry up: another one may have applied and acknowledged it. A hold ends when
+// a snapshot leads past the entry (shardgroup/hold.go), when a recovery ends the group, or when the
+// node is started again and survives the entry. Each such start makes one attempt.
 //
-//   - Another member has applied the entry. Then its state, as a snapshot, takes the place of this
-//     one's.
-//   - No member has, and all have promised not to: the metadata group says that the entry is
-//     skipped.
-//
-// That no member skips what another has applied rests on five things.
-//
-//   - A hold is a promise not to apply the entry. It outlives restarts. It ends by one of the two
-//     ways, or when it is certain that the entry will never be skipped (WithdrawPromise).
-//   - A member that has applied an entry once, and may have answered clients, remembers it
-//     (markApplied) and never agrees to skip it, even if its own process dies when it applies the
-//     entry again. It tries anew at each start. A loss of power may take marks back, and then all
-//     that is in the log counts as applied; unless a process has died before, for then the mark of
-//     that is durable, and a later success is made so (noteApplied) before any client hears of it.
-//   - A server that has lost its disk, or has left the group, cannot say whether it applied the
-//     entry. If it may have received it (Recipients), the entry is never skipped.
-//   - A member by the map whose log is still empty promises to hold there too (PromiseHold). The
-//     others cannot wait until it has the entry: the group may have no majority to add it.
-//   - A node that becomes a member later knows what is skipped from the map that made it one, and
-//     notes it (markSkipped) before it applies anything: after a restart its map may be older for a
-//     while. A rebuilt map may have missed the skip, though. So a member sends a no-op in place of
-//     an entry that it has skipped (hideSkipped), and has the map corrected (shardgroup/claims.go).
-//     A witness sends the entry itself, so a node that joins before the correction may apply it
-//     (docs/limits.md, "The last resorts").
+// Up to release 0.2.0 a group could skip an entry, which the map then lists (Options.Skipped). A
+// member notes these in its marks before it applies anything, since its map may be older for a
+// while after a restart. It sends a no-op in their place (hideSkipped), since the map of a new
+// member may lack one.
 
 // ErrHeld is what an entry is answered with that a member does not apply.
 var ErrHeld = errors.New("the state machine is held before an entry at which the process has died")
@@ -66,6 +48,8 @@ var ErrSkipped = errors.New("the entry is skipped by all members")
 const (
 	// deadlyStarts is how often in a row a process has to die at an entry before the entry is held.
 	deadlyStarts = 3
+	// wasHeld, in place of the number of deaths, says that a start has held there since the last.
+	wasHeld = deadlyStarts + 1
 	// carefulEntries is how many entries are marked twice after one at which a process has died.
 	carefulEntries = 1000
 	// unnamed, in place of an index, means the state machine's first entry after markApplied.
@@ -79,7 +63,7 @@ const (
 	markApplied             // the highest entry that was ever applied
 	markSuspect             // the entry at which the last process died
 	markSuspectTerm         // and its term
-	markDeaths              // how many processes in a row died there
+	markDeaths              // how many processes in a row died there, or wasHeld
 	markSkipped             // unused; the indexes and terms of the skipped entries follow
 )
 
@@ -92,16 +76,11 @@ func (e Entry) Before(other Entry) bool {
 	return e.Term < other.Term || e.Term == other.Term && e.Index < other.Index
 }
 
-// Hold says where a member is held.
-type Hold struct {
-	Entry
-	Applied bool // this member or another may have applied the entry: it must not be skipped
-}
-
 // suspects decides for each entry whether it may be applied. The state machine's goroutine uses it.
 type suspects struct {
 	marks          *persistence.Marks
 	skipped        []Entry // fixed once a member runs, so any goroutine may read it
+	heldBefore     bool    // an earlier opening has held at the suspect, and no process has died since
 	died           uint64  // the entry at which the last process died; 0 once it is applied
 	markBeforeUpTo uint64  // entries up to this index are marked before they are applied, too
 	fail           func(error)
@@ -109,7 +88,7 @@ type suspects struct {
 	begun          chan struct{} // signals that a hold has begun
 
 	mu      sync.Mutex // guards hold, and writes of suspect
-	hold    Hold       // Index 0: not held
+	hold    Entry      // Index 0: not held
 	suspect Entry      // not to be applied; Index 0: none
 }
 
@@ -137,11 +116,9 @@ func newSuspects(
 		s.markBeforeUpTo += carefulEntries
 	}
 	if deaths >= deadlyStarts && !slices.Contains(s.skipped, suspect) {
-		s.suspect = suspect
-		s.markBeforeUpTo = max(s.markBeforeUpTo, suspect.Index) // or an unnamed death ends the promise
-		if suspect.Index <= marks.Load(markApplied) {
-			deaths = 0 // no promise, so the next start may try again
-		}
+		s.heldBefore = marks.Load(markDeaths) >= wasHeld
+		s.suspect, deaths = suspect, wasHeld
+		s.markBeforeUpTo = max(s.markBeforeUpTo, suspect.Index) // or an unnamed death ends the hold
 	}
 	marks.Store(markSuspect, suspect.Index)
 	marks.Store(markSuspectTerm, suspect.Term)
@@ -151,6 +128,16 @@ func newSuspects(
 		return s, marks.Flush()
 	}
 	return s, marks.Sync()
+}
+
+// retry lets the entry be applied at which an earlier opening was held. Until that has succeeded
+// the marks say that the member is held, so one more death renews the hold.
+func (s *suspects) retry() {
+	if s.heldBefore {
+		s.suspect = Entry{}
+		s.marks.Store(markDeaths, deadlyStarts)
+		s.write(s.marks.Sync)
+	}
 }
 
 // deaths returns the entry at which processes have died in a row until now, and how many. An entry
@@ -287,7 +274,7 @@ func (s *suspects) holds(e Entry) bool {
 	switch {
 	case s.hold.Index != 0:
 	case e == s.suspect:
-		s.hold = Hold{e, e.Index <= s.marks.Load(markApplied)}
+		s.hold = e
 		s.begun <- struct{}{}
 	default:
 		s.suspect = Entry{} // the log has another entry there by now
@@ -348,59 +335,17 @@ func (s *suspects) giveUp(e Entry) {
 func (s *suspects) endHold() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.suspect, s.hold = Entry{}, Hold{}
+	s.suspect, s.hold = Entry{}, Entry{}
 }
 
-// held returns the present hold.
-func (s *suspects) held() (h Hold, ok bool) {
+// held returns the entry before which the member is held.
+func (s *suspects) held() (e Entry, ok bool) {
 	if s == nil {
-		return Hold{}, false
+		return Entry{}, false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.hold, s.hold.Index != 0
-}
-
-// promisedHold returns where this member is held, or will be when it gets there.
-func (s *suspects) promisedHold() (h Hold, ok bool) {
-	if s == nil {
-		return Hold{}, false
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.hold.Index != 0 || s.suspect.Index == 0 {
-		return s.hold, s.hold.Index != 0
-	}
-	return Hold{s.suspect, s.suspect.Index <= s.marks.Load(markApplied)}, true
-}
-
-// PromisedHold returns where this member is held, or will be when it gets there.
-func (r *Replica) PromisedHold() (Hold, bool) { return r.machine.suspects.promisedHold() }
-
-// PromiseHold makes a member without any entry hold at one, as if its own process had died there
-// again and again. It does so from its next opening on, and PromisedHold says so from then on.
-// It reports whether the member is to be opened anew for that.
-func (r *Replica) PromiseHold(e Entry) (bool, error) {
-	s := r.machine.suspects
-	if s == nil || r.raft.LastIndex() > 0 || r.AppliedIndex() > 0 {
-		return false, nil
-	}
-	return true, s.promiseHold(e)
-}
-
-func (s *suspects) promiseHold(e Entry) error {
-	s.marks.Store(markSuspect, e.Index)
-	s.marks.Store(markSuspectTerm, e.Term)
-	s.marks.Store(markDeaths, deadlyStarts)
-	return s.marks.Sync()
-}
-
-// EverApplied is the newest entry that this member may have applied, in any of its processes.
-func (r *Replica) EverApplied() uint64 {
-	if r.machine.suspects == nil {
-		return 0
-	}
-	return r.machine.suspects.marks.Load(markApplied)
 }
 
 // Skipped returns the entries that this member skips: Options.Skipped of this and earlier starts,
@@ -413,23 +358,7 @@ func (r *Replica) Skipped() []Entry {
 }
 
 // Held returns where this member is held, if it is.
-func (r *Replica) Held() (Hold, bool) { return r.machine.suspects.held() }
-
-// WithdrawPromise marks the entry of a hold as if this member had applied it once. From its next
-// opening on the member retries the entry, and never agrees to skip it. The caller must know that
-// no skip is under way that relies on the promise.
-func (r *Replica) WithdrawPromise(e Entry) error {
-	marks := r.machine.suspects.marks
-	marks.Store(markApplied, max(e.Index, marks.Load(markApplied)))
-	marks.Store(markDeaths, 0)
-	return marks.Sync()
-}
-
-// Recipients returns the servers that may have received the entry at which this member is held:
-// those of the configuration in which it was appended, and of the later ones.
-func (r *Replica) Recipients() Configuration {
-	return r.Configuration().union(r.machine.recipients.Load())
-}
+func (r *Replica) Held() (Entry, bool) { return r.machine.suspects.held() }
 
 // HoldBegun delivers a signal when this member is held.
 func (r *Replica) HoldBegun() <-chan struct{} {
@@ -451,6 +380,9 @@ func (r *Replica) watchDeaths(d Deps) error {
 	r.machine.suspects, err = newSuspects(d.Store.Marks, last, r.options.Skipped, r.Fail)
 	if err != nil {
 		return err
+	}
+	if r.options.RetryHeld {
+		r.machine.suspects.retry()
 	}
 	r.machine.suspects.writing = &r.stores.marking
 	if a, ok := d.FSM.(Answerer); ok {

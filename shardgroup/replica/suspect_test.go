@@ -12,6 +12,8 @@ type life struct {
 	t    *testing.T
 	disk *memstore.Memory
 	now  *suspects
+
+	retries bool // Options.RetryHeld
 }
 
 func newLife(t *testing.T) *life { return &life{t: t, disk: memstore.New()} }
@@ -35,6 +37,9 @@ func (l *life) open(last uint64, skipped ...Entry) {
 		l.t.Error(err)
 	}); err != nil {
 		l.t.Fatal(err)
+	}
+	if l.retries {
+		l.now.retry()
 	}
 }
 
@@ -66,12 +71,12 @@ func (l *life) die(at uint64, n int) {
 func TestThirdDeathHolds(t *testing.T) {
 	l := newLife(t)
 	l.die(5, deadlyStarts)
-	for range 3 { // it is a promise: restarts do not end it
+	for range 3 { // opening the member again does not end it
 		l.start()
 		l.apply(1, 4)
 		l.expect(5, holdEntry)
 		l.expect(6, holdEntry)
-		if h, ok := l.now.held(); !ok || h != (Hold{Entry: Entry{5, 1}}) {
+		if h, ok := l.now.held(); !ok || h != (Entry{5, 1}) {
 			t.Fatalf("held %+v, %v", h, ok)
 		}
 	}
@@ -110,11 +115,33 @@ func TestOnceAppliedIsRemembered(t *testing.T) {
 	l.start()
 	l.apply(1, 4)
 	l.expect(5, holdEntry)
-	if h, ok := l.now.held(); !ok || !h.Applied {
-		t.Fatalf("held %+v, %v", h, ok)
+	if e, applied := HeldAt(l.now.marks); e != (Entry{5, 1}) || applied != 9 {
+		t.Errorf("held at %+v, applied up to %d", e, applied)
 	}
-	l.start() // it tries again
-	l.apply(1, 9)
+}
+
+// Each start of a node that was held makes one attempt. One death renews the hold, and a success
+// ends it for good.
+func TestRestartRetriesOnce(t *testing.T) {
+	l := newLife(t)
+	l.retries = true
+	l.die(5, deadlyStarts)
+	for range 2 {
+		l.start()
+		l.apply(1, 4)
+		l.expect(5, holdEntry)
+		l.die(5, 1)
+	}
+	l.start()
+	l.apply(1, 4)
+	l.expect(5, holdEntry)
+	for range 2 {
+		l.start()
+		l.apply(1, 9)
+		if e, _ := HeldAt(l.now.marks); e.Index != 0 {
+			t.Errorf("held at %+v", e)
+		}
+	}
 }
 
 func TestSnapshotEndsHold(t *testing.T) {
@@ -133,7 +160,7 @@ func TestSnapshotEndsHold(t *testing.T) {
 }
 
 // TestHoldOutlivesAKillBeforeIt: a held member that is killed while it applies what comes before
-// the entry has promised all the same.
+// the entry is held all the same.
 func TestHoldOutlivesAKillBeforeIt(t *testing.T) {
 	l := newLife(t)
 	l.die(5, deadlyStarts)
@@ -165,7 +192,7 @@ func TestPowerFailsBetweenDeaths(t *testing.T) {
 		}
 		l.apply(1, 4)
 		l.expect(5, holdEntry)
-		if h, _ := l.now.held(); h.Applied {
+		if _, applied := HeldAt(l.now.marks); applied >= 5 {
 			t.Errorf("seed %d: the entry counts as applied", seed)
 		}
 	}
@@ -188,7 +215,7 @@ func TestPowerFailsAfterSuccess(t *testing.T) {
 		l.start()
 		l.apply(1, 4)
 		l.expect(5, holdEntry)
-		if h, _ := l.now.held(); !h.Applied {
+		if _, applied := HeldAt(l.now.marks); applied < 5 {
 			t.Errorf("seed %d: the entry counts as never applied", seed)
 		}
 	}
@@ -211,7 +238,7 @@ func TestKillAfterPowerFailure(t *testing.T) {
 		l.start()
 		l.apply(1, 4)
 		l.expect(5, holdEntry)
-		if h, _ := l.now.held(); !h.Applied {
+		if _, applied := HeldAt(l.now.marks); applied < 5 {
 			t.Errorf("seed %d: the entry counts as never applied", seed)
 		}
 	}
@@ -288,25 +315,6 @@ func TestHaltIsADeath(t *testing.T) {
 	l.start()
 	l.apply(1, 4)
 	l.expect(5, holdEntry)
-}
-
-// A member without any entry promises to hold at one that is far ahead. It is killed on its way
-// there, or when it is there, and keeps the promise.
-func TestPromiseOfANewcomerOutlivesAKill(t *testing.T) {
-	const at = 2 * carefulEntries
-	for _, applied := range []uint64{at - 2, at - 1} {
-		l := newLife(t)
-		l.start()
-		if err := l.now.promiseHold(Entry{at, 1}); err != nil {
-			t.Fatal(err)
-		}
-		l.start()
-		l.apply(1, applied)
-		l.disk.Crash()
-		l.open(at)
-		l.apply(1, at-1)
-		l.expect(at, holdEntry)
-	}
 }
 
 // flip damages one bit of a mark.

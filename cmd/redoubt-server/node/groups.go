@@ -120,6 +120,7 @@ type groups struct {
 	mu            lock // guards what follows, the topology's member, and changes of cluster
 	open          map[memberKey]*shardgroup.Group
 	older         map[memberKey]bool // stores of older generations still kept: takeover.go
+	wasOpen       []memberKey        // since the start: see replica.Options.RetryHeld
 	formerStarted bool               // all former members were started, except absent ones
 	absent        []memberKey        // stored members of groups that the map did not have at the start
 	undeleted     []memberKey        // removed members whose stores wait for space to be deleted
@@ -541,13 +542,17 @@ func (gs *groups) startGroup(m *slotmap.Map, s memberKey) error {
 		SnapshotEntries: uint64(cfg.Raft.SnapshotEntries),
 		TrailingEntries: uint64(cfg.Raft.TrailingEntries),
 		Reads:           gs.readConsistency, BusyAfter: gs.busyAfter, Clock: gs.dep.Clock,
-		Newest: gs.newest, MigrationBytes: gs.migrationBytes,
+		RetryHeld: !slices.Contains(gs.wasOpen, s),
+		Newest:    gs.newest, MigrationBytes: gs.migrationBytes,
 		OlderLast: olderLast,
 	})
 	if err != nil {
 		return errors.Join(err, store.Close())
 	}
 	gs.open[s] = g
+	if !slices.Contains(gs.wasOpen, s) {
+		gs.wasOpen = append(gs.wasOpen, s)
+	}
 	gs.openChanged()
 	gs.topology.withMap(g.NoteGeneration) // maps may have come while it loaded its keys
 	return nil

@@ -313,13 +313,9 @@ func (in *inspector) groupPending() string {
 	if g == nil || g.ID() != me.Group {
 		return "its group does not run"
 	}
-	if h, held := g.Replica().Held(); held {
-		why := fmt.Sprintf("the member is held before entry %d, "+
-			"at which its process died again and again", h.Index)
-		if h.Applied {
-			why += ", and which may have been acknowledged"
-		}
-		return why
+	if at := g.Held(); at != 0 {
+		return fmt.Sprintf("the member is held before entry %d, at which its process died again "+
+			"and again: %s", at, shardgroup.HoldAdvice)
 	}
 	group := m.Group(me.Group)
 	if g.Leader() == "" {

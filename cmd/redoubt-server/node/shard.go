@@ -229,6 +229,12 @@ func (s *shard) Leading() bool {
 	return g != nil && g.Leading()
 }
 
+// Held implements server.Shard.
+func (s *shard) Held() bool {
+	g := s.group.Load()
+	return g != nil && g.Held() != 0
+}
+
 // Busy implements server.Scripts.
 func (s *shard) Busy() bool {
 	g := s.group.Load()
