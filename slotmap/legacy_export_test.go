@@ -128,3 +128,14 @@ func (m *Map) IsAwaited(id GroupID) bool {
 		return slices.Contains(r.Awaited, id)
 	})
 }
+
+// SkipEntry says that no member of the group ever applies an entry of its log: processes die at it.
+//
+// agreed lists the servers that agreed not to apply the entry, asked after the map had reached the
+// given version. It must include all data members and all nodes of Group.Former (ErrNotAgreed). The
+// map must still have that version (ErrVersion), so no member can have joined, applied the entry
+// and left in between; members that join later find the skip in the map. No effect if the entry is
+// skipped already.
+func SkipEntry(group GroupID, e LogEntry, agreed []string, version uint64) Change {
+	return Change{Kind: KindSkipEntry, Group: group, Entry: &e, Agreed: agreed, Version: version}
+}

@@ -74,11 +74,6 @@ func (d *deadly) Disarm() {
 // Held reports whether the member on a host is held before an entry.
 func (c *Cluster) Held(host int) bool { return c.PendingHas(host, "is held before") }
 
-// WaitsForOperator reports whether that member is held before an entry that must not be skipped.
-func (c *Cluster) WaitsForOperator(host int) bool {
-	return c.PendingHas(host, "may have been acknowledged")
-}
-
 func (c *Cluster) PendingHas(host int, words string) bool {
 	n := c.Hosts[host].Node
 	return n != nil && strings.Contains(n.Unsettled(), words)

@@ -1,7 +1,10 @@
 package replica
 
 import (
+	"reflect"
 	"testing"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/persistence/memstore"
@@ -315,6 +318,22 @@ func TestHaltIsADeath(t *testing.T) {
 	l.start()
 	l.apply(1, 4)
 	l.expect(5, holdEntry)
+}
+
+// A member whose map lacks a skipped entry gets a no-op in its place.
+func TestSkippedEntryIsNotSent(t *testing.T) {
+	l := newLife(t)
+	l.start(Entry{5, 1})
+	req := &raft.AppendEntriesRequest{Entries: []*raft.Log{
+		{Index: 4, Term: 1, Data: []byte("kept")}, {Index: 5, Term: 1, Data: []byte("skipped")},
+	}}
+	l.now.hideSkipped(req)
+	want := []*raft.Log{
+		{Index: 4, Term: 1, Data: []byte("kept")}, {Index: 5, Term: 1, Type: raft.LogNoop},
+	}
+	if !reflect.DeepEqual(req.Entries, want) {
+		t.Errorf("sent %+v and %+v", req.Entries[0], req.Entries[1])
+	}
 }
 
 // flip damages one bit of a mark.

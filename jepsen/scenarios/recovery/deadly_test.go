@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -14,40 +15,54 @@ const deathsUntilHeld = 3
 // supervised restarts what dies at planted entries until something is done, for a minute at most.
 func supervised(t *testing.T, c *sim.Cluster, what string, done func() bool) {
 	t.Helper()
-	supervisedFor(t, c, time.Minute, what, done)
-}
-
-// retryLimit has room for the minute after which a member that is held tries its entry again.
-const retryLimit = 2 * time.Minute
-
-func supervisedFor(
-	t *testing.T, c *sim.Cluster, limit time.Duration, what string, done func() bool,
-) {
-	t.Helper()
-	if !sim.Until(limit, func() bool {
+	if !sim.Until(time.Minute, func() bool {
 		if _, err := c.Supervise(); err != nil {
 			t.Fatal(err)
 		}
 		return done()
 	}) {
-		t.Fatalf("%s: not within %v: %s", what, limit, c.Unsettled())
+		t.Fatalf("%s: not within a minute: %s", what, c.Unsettled())
 	}
 }
 
-// TestDeadlyEntry plants an entry at which every process of a group dies that applies it. The
-// members find it, agree, and go on without it; nothing that was acknowledged is lost.
+// giveUp has a host give up the entry at which its group is held.
+func giveUp(t *testing.T, c *sim.Cluster, host int) {
+	t.Helper()
+	supervised(t, c, "TAKEOVER", func() bool {
+		return c.Call(host, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+	})
+}
+
+// addMemory lets all processes survive the planted entries, and restarts one host.
+func addMemory(t *testing.T, c *sim.Cluster, host int) {
+	t.Helper()
+	c.Deadly.Disarm()
+	c.Stop(host)
+	simtest.Restart(t, c, host)
+}
+
+// wayOut is what an operator does about a hold, and the value of a key afterwards.
+type wayOut struct {
+	act  func(t *testing.T, c *sim.Cluster, host int)
+	want string
+}
+
+func waysOut(applied, givenUp string) map[string]wayOut {
+	return map[string]wayOut{"more memory": {addMemory, applied}, "a recovery": {giveUp, givenUp}}
+}
+
+// TestDeadlyEntry plants an entry at which some processes of a group die. They copy the state of
+// one that has applied it, and nothing is lost.
 func TestDeadlyEntry(t *testing.T) {
 	for name, hosts := range map[string][]int{
-		"on all members": {0, 1, 2}, "on the master": {0}, "on two": {0, 1},
+		"on the master": {0}, "on two": {0, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simtest.Simulate(t, 3, 1, func(t *testing.T, c *sim.Cluster) {
 				l := sim.StartLoad(c, 4, 1)
 				time.Sleep(3 * time.Second)
 				c.Plant("deadly", hosts...)
-				if r := c.Call(c.Master(0), "SET", "deadly", "1"); len(hosts) == 3 && r.Err == nil {
-					t.Errorf("a command at which the node died was answered %q", r.Value)
-				}
+				c.Call(c.Master(0), "SET", "deadly", "1")
 				restarts := 0
 				if !sim.Until(time.Minute, func() bool {
 					n, err := c.Supervise()
@@ -60,18 +75,88 @@ func TestDeadlyEntry(t *testing.T) {
 				}) {
 					t.Fatalf("no service after %d restarts: %s", restarts, c.Unsettled())
 				}
-				t.Logf("%d restarts", restarts)
-				want := "1"
-				if len(hosts) == 3 {
-					want = ""
-				}
-				if r := c.Call(c.Master(0), "GET", "deadly"); r.Err != nil ||
-					r.Value.String() != want {
-					t.Errorf("the entry left %q, %v; want %q", r.Value, r.Err, want)
+				if got := simtest.Do(t, c, c.Master(0), "GET", "deadly"); got != "1" {
+					t.Errorf("the entry left %q", got)
 				}
 				simtest.Finish(t, c, l)
 			})
 		})
+	}
+}
+
+// All members die at an entry. They stay held, and tell the way out, until the operator acts. Only
+// a recovery gives the entry up.
+func TestAllMembersAreHeld(t *testing.T) {
+	for name, way := range waysOut("1deadly", "1") {
+		t.Run(name, func(t *testing.T) {
+			simtest.Simulate(t, 3, 1, func(t *testing.T, c *sim.Cluster) {
+				holdAll(t, c)
+				way.act(t, c, 1)
+				supervised(t, c, "service", func() bool {
+					return c.Master(0) >= 0 && c.Unsettled() == ""
+				})
+				if got := simtest.Do(t, c, c.Master(0), "GET", "a"); got != way.want {
+					t.Errorf("the key is %q, want %q", got, way.want)
+				}
+			})
+		})
+	}
+}
+
+// A node that is started again tries its entry once. A member that is only reopened does not.
+func TestHeldMemberRetriesOncePerStart(t *testing.T) {
+	simtest.Simulate(t, 3, 1, func(t *testing.T, c *sim.Cluster) {
+		holdAll(t, c)
+		simtest.Do(t, c, 0, "CONFIG", "SET", "cluster-node-timeout", "1100")
+		wantDeaths(t, c, 0)
+		c.Stop(1)
+		_ = c.Start(1) // it may die before the start has ended
+		wantDeaths(t, c, 1)
+	})
+}
+
+// holdAll sets the key a to 1, and has the three hosts held at an entry that appends to it.
+func holdAll(t *testing.T, c *sim.Cluster) {
+	t.Helper()
+	simtest.Do(t, c, c.Master(0), "SET", "a", "1")
+	c.Plant("deadly", 0, 1, 2)
+	if r := c.Call(c.Master(0), "APPEND", "a", "deadly"); r.Err == nil {
+		t.Errorf("a command at which the node died was answered %q", r.Value)
+	}
+	supervised(t, c, "three holds", func() bool { return c.Held(0) && c.Held(1) && c.Held(2) })
+	wantDeaths(t, c, 0)
+	const wayOut = "CLUSTER RECOVER"
+	told := false
+	for host := range 3 {
+		err := c.Call(host, "GET", "a").Err
+		if err == nil {
+			t.Errorf("host %d serves", host)
+		}
+		told = told || err != nil && strings.Contains(err.Error(), wayOut)
+		groups := c.Call(host, "CLUSTER", "GROUPS").Value
+		if !strings.Contains(groups.String(), wayOut) {
+			t.Errorf("CLUSTER GROUPS on host %d: %v", host, groups)
+		}
+	}
+	if !told {
+		t.Error("the master does not tell its clients the way out")
+	}
+}
+
+// wantDeaths checks how many processes die in the next 30 seconds, and that all are held then.
+func wantDeaths(t *testing.T, c *sim.Cluster, want int) {
+	t.Helper()
+	deaths := 0
+	sim.Until(30*time.Second, func() bool {
+		n, err := c.Supervise()
+		if err != nil {
+			t.Fatal(err)
+		}
+		deaths += n
+		return false
+	})
+	if deaths != want || !c.Held(0) || !c.Held(1) || !c.Held(2) {
+		t.Fatalf("%d deaths, want %d; %s", deaths, want, c.Unsettled())
 	}
 }
 
@@ -90,9 +175,7 @@ func TestDeadlyEntryAndPower(t *testing.T) {
 			}
 		}
 		supervised(t, c, "a hold", func() bool { return c.Held(0) && c.Held(1) })
-		supervised(t, c, "TAKEOVER", func() bool {
-			return c.Call(0, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
-		})
+		giveUp(t, c, 0)
 		supervised(t, c, "service", func() bool {
 			return c.Master(0) >= 0 && c.Unsettled() == ""
 		})
@@ -102,39 +185,8 @@ func TestDeadlyEntryAndPower(t *testing.T) {
 	})
 }
 
-// A node that was alone when all its group's members, itself, skipped an entry joins a cluster. The
-// replica that it gets there skips the entry too.
-func TestSkippedEntryOfAJoiner(t *testing.T) {
-	simtest.Bare(t, 3, func(t *testing.T, c *sim.Cluster) {
-		simtest.Do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
-		simtest.Do(t, c, 0, "SET", "a", "1")
-		c.Plant("deadly", 0)
-		c.Call(0, "APPEND", "a", "deadly")
-		if !sim.Until(time.Minute, func() bool {
-			if _, err := c.Supervise(); err != nil {
-				t.Fatal(err)
-			}
-			return c.Call(0, "GET", "a").Value.String() == "1"
-		}) {
-			t.Fatal("the entry was not skipped")
-		}
-		simtest.Meet(t, c, 1, 2)
-		simtest.Together(t, c, 2, 1, 2)
-		simtest.Meet(t, c, 0, 1)
-		simtest.Together(t, c, 3, 0, 1, 2)
-		simtest.Do(t, c, 1, "CLUSTER", "REPLICATE", string(c.Node(0).Self()))
-		if err := c.Settle(time.Minute); err != nil {
-			t.Fatal(err)
-		}
-		simtest.Do(t, c, 1, "CLUSTER", "FAILOVER")
-		if got := simtest.Do(t, c, 1, "GET", "a"); got != "1" {
-			t.Errorf("after a failover the key is %q", got)
-		}
-	})
-}
-
-// TestDeadlyEntryAndNewcomer: a node becomes a member by the map while the leader is held, and so
-// takes nobody in. It promises to hold at the entry as well, and the group goes on without it.
+// A node becomes a member by the map while the leader is held. After the recovery it
+// has the same keys as the others.
 func TestDeadlyEntryAndNewcomer(t *testing.T) {
 	simtest.Simulate(t, 4, 2, func(t *testing.T, c *sim.Cluster) {
 		simtest.Do(t, c, 0, "SET", "b", "1")
@@ -149,6 +201,8 @@ func TestDeadlyEntryAndNewcomer(t *testing.T) {
 		if err := c.Start(2); err != nil {
 			t.Fatal(err)
 		}
+		supervised(t, c, "all are held", func() bool { return c.Held(2) && c.Held(3) })
+		giveUp(t, c, 0)
 		supervised(t, c, "service", func() bool {
 			m := c.Master(0)
 			return m >= 0 && c.Call(m, "GET", "b").Value.String() == "1"
@@ -162,9 +216,9 @@ func TestDeadlyEntryAndNewcomer(t *testing.T) {
 	})
 }
 
-// An entry ends only the replica's process; the master acknowledges it and then loses its disk. It
-// is not skipped: who takes the master's place applies it, or, if that one dies at it too, the
-// members wait until the operator has given them more memory.
+// An entry ends only the replica's process; the master acknowledges it and then loses its disk. Who
+// takes the master's place applies it, or, if that one dies at it too, the members wait until the
+// operator has given one of them more memory.
 func TestDeadlyEntryOfALostMaster(t *testing.T) {
 	for name, diesToo := range map[string]bool{"it applies it": false, "it dies too": true} {
 		t.Run(name, func(t *testing.T) {
@@ -179,22 +233,20 @@ func TestDeadlyEntryOfALostMaster(t *testing.T) {
 				if diesToo {
 					c.Plant("deadly", master, replica)
 				}
-				// Without a majority nobody is taken in: the master promises before it has the
-				// entry.
 				c.Kill(witness)
 				for _, host := range []int{master, witness} {
 					if err := c.Start(host); err != nil {
 						t.Fatal(err)
 					}
-					time.Sleep(10 * time.Second) // it joins, and is asked
+					time.Sleep(10 * time.Second) // it joins
 				}
 				if diesToo {
 					supervised(t, c, "two holds", func() bool {
-						return c.WaitsForOperator(master) && c.WaitsForOperator(replica)
+						return c.Held(master) && c.Held(replica)
 					})
-					c.Deadly.Disarm()
+					addMemory(t, c, replica)
 				}
-				supervisedFor(t, c, retryLimit, "service", func() bool { return c.Master(0) >= 0 })
+				supervised(t, c, "service", func() bool { return c.Master(0) >= 0 })
 				if got := simtest.Do(t, c, c.Master(0), "GET", "b"); got != "deadly" {
 					t.Errorf("what was acknowledged is %q", got)
 				}
@@ -208,21 +260,16 @@ func TestDeadlyEntryOfALostMaster(t *testing.T) {
 // tells the operator to do ends both holds.
 func TestHoldsAtTwoEntries(t *testing.T) {
 	const master, replica = 0, 3
-	for name, act := range map[string]func(c *sim.Cluster) bool{
-		"more memory": func(c *sim.Cluster) bool { c.Plant("first"); return true },
-		"TAKEOVER": func(c *sim.Cluster) bool {
-			return c.Call(master, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
-		},
-	} {
+	for name, way := range waysOut("second", "first") {
 		t.Run(name, func(t *testing.T) {
 			simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
 				holdBoth(t, c, master, replica)
-				supervised(t, c, name, func() bool { return act(c) })
-				supervisedFor(t, c, retryLimit, "service", func() bool {
+				way.act(t, c, master)
+				supervised(t, c, "service", func() bool {
 					return c.Master(0) >= 0 && c.Unsettled() == ""
 				})
-				if got := simtest.Do(t, c, c.Master(0), "GET", "b"); got != "first" {
-					t.Errorf("what was acknowledged is %q", got)
+				if got := simtest.Do(t, c, c.Master(0), "GET", "b"); got != way.want {
+					t.Errorf("the key is %q, want %q", got, way.want)
 				}
 			})
 		})

@@ -34,7 +34,7 @@ func testHeldWithoutItsReplica(t *testing.T, c *sim.Cluster) {
 		t.Fatal("somebody serves, though the replica may have applied the entry")
 	}
 	simtest.Do(t, c, 1, "CLUSTER", "FORGET", string(gone))
-	supervised(t, c, "the operator's turn", func() bool { return c.WaitsForOperator(0) })
+	supervised(t, c, "the operator's turn", func() bool { return c.Held(0) })
 	simtest.Do(t, c, 0, "CLUSTER", "FAILOVER", "TAKEOVER")
 	if !sim.Until(time.Minute, func() bool { return c.Master(3300) >= 0 }) {
 		t.Fatalf("nobody serves: %s", c.Unsettled())
@@ -74,5 +74,5 @@ func holdBoth(t *testing.T, c *sim.Cluster, master, replica int) {
 	if err := c.Start(replica); err != nil {
 		t.Fatal(err)
 	}
-	supervised(t, c, "two holds", func() bool { return c.WaitsForOperator(replica) })
+	supervised(t, c, "two holds", func() bool { return c.Held(replica) })
 }

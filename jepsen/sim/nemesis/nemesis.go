@@ -166,11 +166,11 @@ func (n *Nemesis) awaitPlanted() {
 	}
 }
 
-// addMemory does what an operator would for members that are held at an entry that must not be
-// skipped: it restarts them, and from then on no planted entry ends a process.
+// addMemory does what an operator would for members that are still held: it restarts them, and
+// from then on no planted entry ends a process.
 func (n *Nemesis) addMemory() {
 	for _, h := range n.Hosts() {
-		if n.c.WaitsForOperator(h) {
+		if n.c.Held(h) {
 			n.note("host %d gets more memory: %s", h, n.c.Hosts[h].Node.Unsettled())
 			n.c.Deadly.Disarm()
 			n.stop(h)
