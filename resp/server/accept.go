@@ -51,12 +51,10 @@ func (s *Server) accept(ln net.Listener, encrypted *tls.Config) error {
 	}
 	defer s.wg.Done()
 	s.serving.Do(func() {
-		if t, ok := s.topology.(ChangingTopology); ok {
-			// Two watchers: checking all subscriptions may take minutes, and closing a deleted user's
-			// connections must not wait for that.
-			s.wg.Go(func() { s.watchUsers(t.Changed, s.mayWait) })
-			s.wg.Go(func() { s.watchUsers(t.Changed, s.mayListen) })
-		}
+		// Two watchers: checking all subscriptions may take minutes, and closing a deleted user's
+		// connections must not wait for that.
+		s.wg.Go(func() { s.watchUsers(s.mayWait) })
+		s.wg.Go(func() { s.watchUsers(s.mayListen) })
 	})
 	var quietUntil time.Time
 	for {

@@ -232,13 +232,8 @@ func (k *knownUsers) replacedBy(users []*acl.User) (change userChange) {
 }
 
 func aclSave(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
-	file, ok := s.admin.(UserFile)
-	switch {
-	case s.cfg.Load().Security.ACLFile == "":
+	if s.cfg.Load().Security.ACLFile == "" {
 		w.Error(errNoUserFile)
-		return
-	case !ok:
-		w.Error(errNotPossible)
 		return
 	}
 	if !s.rewriting.take(c.ctx) { // as in configRewrite
@@ -250,7 +245,7 @@ func aclSave(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	for _, u := range s.users().all {
 		content.WriteString("user " + u.Name + " " + u.Rules() + "\n")
 	}
-	if err := file.WriteUserFile([]byte(content.String())); err != nil {
+	if err := s.admin.WriteUserFile([]byte(content.String())); err != nil {
 		s.log.Error("ACL SAVE failed", "error", err)
 		w.Error(errSavingUsers)
 		return

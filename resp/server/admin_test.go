@@ -26,20 +26,13 @@ import (
 // fakeAdmin notes what it was asked for, and answers err. Nothing here may change the cluster: that
 // would panic.
 type fakeAdmin struct {
-	cluster.Admin
+	Admin
 	calls []string
 	err   error
 	file  []byte
 }
 
 func (f *fakeAdmin) RefreshMap(context.Context) error { return nil }
-
-var (
-	_ Admin      = (*fakeAdmin)(nil)
-	_ Announcer  = (*fakeAdmin)(nil)
-	_ ConfigFile = (*fakeAdmin)(nil)
-	_ Debugger   = (*fakeAdmin)(nil)
-)
 
 func (f *fakeAdmin) note(format string, a ...any) error {
 	f.calls = append(f.calls, fmt.Sprintf(format, a...))

@@ -167,7 +167,7 @@ func newTurns(t testing.TB, in string) *Conn {
 	t.Helper()
 	c := newLoop(t, in)
 	l := c.srv.loop
-	c.srv.peeker = surePeeker{}
+	usePeeker(c.srv, surePeeker{})
 	l.poller, l.guard = onePoller{}, time.AfterFunc(time.Hour, func() {})
 	l.guarded.Store(true)
 	l.join(c)

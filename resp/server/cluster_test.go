@@ -11,7 +11,6 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/resp"
-	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -53,7 +52,7 @@ func TestClusterStateIsWhatTheGatesSay(t *testing.T) {
 }
 
 // endlessMigrations is a cluster.Admin whose migrations take longer than anybody waits.
-type endlessMigrations struct{ cluster.Admin }
+type endlessMigrations struct{ Admin }
 
 func (endlessMigrations) AwaitMigration(ctx context.Context, _ string) (slotmap.Migration, error) {
 	<-ctx.Done()

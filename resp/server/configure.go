@@ -17,7 +17,6 @@ const (
 	errNoConfigFile = "ERR The server is running without a config file"
 	errRewritingF   = "ERR Rewriting config file: %s"
 	errRescueIsOn   = "ERR CONFIG REWRITE is refused while acl-rescue is on: it would stay on"
-	errNotPossible  = "ERR this node can't do that"
 )
 
 // configCommands is CONFIG.
@@ -145,11 +144,7 @@ func (s *Server) announce(c *Conn, before, next *config.Config) error {
 	if before.Cluster.Announce == next.Cluster.Announce {
 		return nil
 	}
-	a, ok := s.admin.(Announcer)
-	if !ok {
-		return nil
-	}
-	return a.Announce(c.Context(), next.Cluster.Announce)
+	return s.admin.Announce(c.Context(), next.Cluster.Announce)
 }
 
 func (s *Server) logConfigSet(before *config.Config, pairs [][2]string) {
@@ -196,15 +191,11 @@ func (s *Server) rewriteConfig() string {
 	if cfg.File == "" {
 		return errNoConfigFile
 	}
-	file, ok := s.admin.(ConfigFile)
-	if !ok {
-		return errNotPossible
-	}
-	old, err := file.ReadConfigFile()
+	old, err := s.admin.ReadConfigFile()
 	if err == nil {
 		// A "user default" line overrides requirepass, which may have changed, so update it too.
 		u := s.users().named[slotmap.DefaultUser]
-		err = file.WriteConfigFile(cfg.Rewrite(config.RewriteUser(old, u.Name, u.Rules())))
+		err = s.admin.WriteConfigFile(cfg.Rewrite(config.RewriteUser(old, u.Name, u.Rules())))
 	}
 	if err != nil {
 		s.log.Error("CONFIG REWRITE failed", "file", cfg.File, "error", err)

@@ -114,17 +114,13 @@ func debugInScript(args [][]byte, w *resp.Writer) {
 
 // debugNode runs the subcommands that need the node's Debugger.
 func debugNode(s *Server, c *Conn, sub string, args [][]byte, w *resp.Writer) {
-	node, ok := s.admin.(Debugger)
-	switch {
-	case !ok:
-		subSyntax(w, "DEBUG", args)
-	case sub == "SET-ACTIVE-EXPIRE":
+	if sub == "SET-ACTIVE-EXPIRE" {
 		on, _ := command.ParseInt(args[2])
-		node.SetActiveExpire(on != 0)
+		s.admin.SetActiveExpire(on != 0)
 		w.OK()
-	default:
-		answerAdmin(w, node.Reload(c.Context()))
+		return
 	}
+	answerAdmin(w, s.admin.Reload(c.Context()))
 }
 
 // debugKeys runs a subcommand that inspects keys, as a read of the state machine.

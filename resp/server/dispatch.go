@@ -374,7 +374,7 @@ func passMemory(c *Conn, q *call) string {
 	if !needs {
 		return ""
 	}
-	if c.srv.memory != nil && c.srv.memory.Full() && (q.write || c.srv.shard.Leading()) {
+	if c.srv.shard.Full() && (q.write || c.srv.shard.Leading()) {
 		return resp.ErrOOM
 	}
 	return ""
@@ -382,7 +382,7 @@ func passMemory(c *Conn, q *call) string {
 
 // passScript refuses all but a few commands while a script has been running for too long.
 func passScript(c *Conn, q *call) string {
-	if c.srv.busy() && !q.spec.Flags.Has(command.AllowBusy) {
+	if c.srv.shard.Busy() && !q.spec.Flags.Has(command.AllowBusy) {
 		return c.srv.busyText()
 	}
 	return ""

@@ -128,8 +128,7 @@ func (h *handoverWait) awaitRoute(slot uint16, text string) bool {
 // was given it and does not serve it yet.
 func (s *Server) inHandover(slot uint16) bool {
 	v := s.routes()
-	gates, ok := s.shard.(Gates)
-	return v.moving.has(slot) || ok && v.owned.has(slot) && !gates.Opened(slot)
+	return v.moving.has(slot) || v.owned.has(slot) && !s.shard.Opened(slot)
 }
 
 // awaitSlot waits until a slot's hand-over has ended, and reports whether it has.
@@ -227,13 +226,12 @@ func (h *handoverWait) repeat(err error, run func() error) error {
 // so it stays so until the map changes.
 func (s *Server) settled() bool {
 	v := s.routes()
-	gates, ok := s.shard.(Gates)
-	if !ok || v.settled.Load() {
+	if v.settled.Load() {
 		return true
 	}
 	for slot := range uint16(slotmap.SlotCount) {
-		if v.moving.has(slot) || v.owned.has(slot) && !gates.Opened(slot) ||
-			!v.owned.has(slot) && !gates.Empty(slot) {
+		if v.moving.has(slot) || v.owned.has(slot) && !s.shard.Opened(slot) ||
+			!v.owned.has(slot) && !s.shard.Empty(slot) {
 			return false
 		}
 	}
@@ -349,14 +347,6 @@ func (c *Conn) awaitNewerMap(newer <-chan struct{}) bool {
 	}
 	c.yieldLoop()
 	return closesWithin(ctx, newer)
-}
-
-// newerMap returns a channel that is closed when there is a newer map than at the time of the call.
-func (s *Server) newerMap() <-chan struct{} {
-	if t, ok := s.topology.(ChangingTopology); ok {
-		return t.Changed()
-	}
-	return nil
 }
 
 // closesWithin waits until a channel is closed or ctx ends, and reports whether it was closed.

@@ -31,7 +31,7 @@ func (c *Conn) HungUp() {
 
 // withdraw adds the withdrawal of a client's wait, if it has one, to the requests of this pass.
 func (w *worker) withdraw(c *Conn) {
-	if client := c.shared.waiting.Load(); client != nil && c.srv.submits != nil {
+	if client := c.shared.waiting.Load(); client != nil {
 		w.requests = append(w.requests, withdrawal(client, fsm.EndGone))
 		w.answered = append(w.answered, ignoreOutcome)
 		w.urgent = true
@@ -49,7 +49,7 @@ type hangups struct {
 
 // watch is called before each command that may wait for a key.
 func (h *hangups) watch(c *Conn) {
-	if c.loop.socket != nil || c.blocking.watched || c.srv.submits == nil {
+	if c.loop.socket != nil || c.blocking.watched {
 		return
 	}
 	h.lock(c)
@@ -76,7 +76,7 @@ func (h *hangups) withdraw(c *Conn) {
 		if client := gone.shared.waiting.Load(); client != nil {
 			c.yieldLoop()
 			c.pipeline.proposes = true // as in pipeline.propose
-			c.srv.submits.Submit(c.srv.ctx, []*fsm.Request{withdrawal(client, fsm.EndGone)},
+			c.srv.shard.Submit(c.srv.ctx, []*fsm.Request{withdrawal(client, fsm.EndGone)},
 				[]func(err error){ignoreOutcome})
 			c.pipeline.proposes = false
 		}

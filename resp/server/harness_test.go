@@ -99,7 +99,8 @@ func newFixtureOf(
 	return f
 }
 
-// mapAdmin is an Admin that can do nothing but change the map's users and libraries.
+// mapAdmin is an Admin that changes the map's users and libraries, has an aclfile, and accepts any
+// addresses. Its other methods panic.
 type mapAdmin struct {
 	Admin
 	f *fixture
@@ -118,6 +119,8 @@ func (a mapAdmin) ChangeUsers(_ context.Context, c slotmap.Change) error {
 	}
 	return err
 }
+
+func (mapAdmin) Announce(context.Context, config.Announce) error { return nil }
 
 func (a mapAdmin) ReadUserFile() ([]byte, error) {
 	if a.f.userFile == nil {
@@ -260,11 +263,6 @@ type fakeTopology struct {
 	changed chan struct{}
 }
 
-var (
-	_ Topology         = (*fakeTopology)(nil)
-	_ ChangingTopology = (*fakeTopology)(nil)
-)
-
 func (f *fakeTopology) show(m *slotmap.Map) {
 	f.m.Store(m)
 	f.mu.Lock()
@@ -311,6 +309,7 @@ func (f *fakeTopology) Map() *slotmap.Map {
 	return f.m.Load()
 }
 
+func (*fakeTopology) Behind() []slotmap.NodeID          { return nil }
 func (*fakeTopology) Displaced(*slotmap.Node) bool      { return false }
 func (*fakeTopology) AcceptsClients(*slotmap.Node) bool { return false }
 func (f *fakeTopology) Self() slotmap.NodeID            { return nodeSelf }
@@ -338,11 +337,6 @@ type machineShard struct {
 	batches [][]string // per request, what its ops are
 	reads   []string
 }
-
-var (
-	_ Shard     = (*machineShard)(nil)
-	_ Submitter = (*machineShard)(nil)
-)
 
 func newMachineShard(t *testing.T, specs []*command.Spec) *machineShard {
 	t.Helper()
@@ -393,6 +387,36 @@ func (s *machineShard) Leading() bool      { return !s.follower.Load() }
 func (s *machineShard) Held() bool         { return false }
 
 func (s *machineShard) Leader() slotmap.NodeID { return *s.leader.Load() }
+
+// It prepares no write, peeks at no key, has no script that takes long, and hears its leader.
+func (*machineShard) TakesLong(*fsm.Op) bool                            { return false }
+func (*machineShard) Prepare(context.Context, *fsm.Op, func())          {}
+func (*machineShard) Peek(*fsm.Op, *resp.Writer, int64) (Proof, uint64) { return nil, 0 }
+func (*machineShard) PeekReplica(*fsm.Op, *resp.Writer, ReadIndex) bool { return false }
+func (*machineShard) Prefetch(uint32, [][]byte)                         {}
+func (*machineShard) Busy() bool                                        { return false }
+func (*machineShard) KillScript() bool                                  { return false }
+func (*machineShard) RunningScript() ([][]byte, time.Duration)          { return nil, 0 }
+func (*machineShard) LeaderUnreachable() bool                           { return false }
+
+// restOfShard embeds a Shard one level deeper, so that a part that stands beside it wins.
+type restOfShard struct{ Shard }
+
+// usePeeker replaces that part of a server's Shard.
+func usePeeker(s *Server, p Peeker) {
+	s.shard = struct {
+		Peeker
+		restOfShard
+	}{p, restOfShard{s.shard}}
+}
+
+// usePreparer replaces that part of a server's Shard.
+func usePreparer(s *Server, p Preparer) {
+	s.shard = struct {
+		Preparer
+		restOfShard
+	}{p, restOfShard{s.shard}}
+}
 
 // Submit lets each request run by itself.
 func (s *machineShard) Submit(

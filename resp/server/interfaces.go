@@ -19,6 +19,14 @@ import (
 
 // Shard is this node's own data group.
 type Shard interface {
+	Submitter
+	Preparer
+	Peeker
+	Scripts
+	Memory
+	Gates
+	CutDetector
+
 	// Do runs the request's writes through the group's log, and the ops after them, in order. It
 	// blocks.
 	//   nil                every op is answered into r.W
@@ -45,7 +53,7 @@ type Shard interface {
 	Held() bool
 }
 
-// Submitter is implemented by a Shard that accepts requests asynchronously.
+// Submitter is the part of a Shard that accepts requests asynchronously.
 type Submitter interface {
 	// Submit is Do for several requests at once, which become one entry if they can. tell[i] is
 	// called once with what became of requests[i], from any goroutine, maybe before Submit returns.
@@ -55,7 +63,7 @@ type Submitter interface {
 	Outcome(err error) error
 }
 
-// Preparer is implemented by a Shard that can do most of a write's work before the write.
+// Preparer is the part of a Shard that can do most of a write's work before the write.
 type Preparer interface {
 	// TakesLong reports whether a write would keep others waiting, unless it is prepared.
 	TakesLong(op *fsm.Op) bool
@@ -64,7 +72,7 @@ type Preparer interface {
 	Prepare(ctx context.Context, op *fsm.Op, reserve func())
 }
 
-// Scripts is implemented by a Shard that reports which script it runs, and can end it.
+// Scripts is the part of a Shard that reports which script it runs, and can end it.
 type Scripts interface {
 	Busy() bool       // a script has been running for longer than busy-reply-threshold
 	KillScript() bool // ends and undoes a script that takes long; false: there is none
@@ -72,20 +80,20 @@ type Scripts interface {
 	RunningScript() (command [][]byte, since time.Duration)
 }
 
-// Memory is implemented by a Shard that keeps to maxmemory.
+// Memory is the part of a Shard that keeps to maxmemory.
 type Memory interface {
 	// Full reports whether the keys take more than they may, and nothing can be evicted.
 	Full() bool
 }
 
-// Gates is implemented by a Shard that reports whether its group has begun to serve a slot that the
+// Gates is the part of a Shard that reports whether its group has begun to serve a slot that the
 // map gives to it.
 type Gates interface {
 	Opened(slot uint16) bool
 	Empty(slot uint16) bool // has no keys here, in any database
 }
 
-// CutDetector is implemented by a Shard that can tell a broken link to its master from a failover.
+// CutDetector is the part of a Shard that can tell a broken link to its master from a failover.
 type CutDetector interface {
 	// LeaderUnreachable reports whether Leader names a node that this one has not heard for long.
 	LeaderUnreachable() bool
@@ -120,17 +128,20 @@ type ReadIndex struct {
 type Topology interface {
 	cluster.Topology
 	MetaLeader() slotmap.NodeID // leader of the metadata group; "" unknown
-}
-
-// ChangingTopology is a Topology that tells of newer maps.
-type ChangingTopology interface {
-	Changed() <-chan struct{} // closed when there is a newer map than at the time of the call
+	Changed() <-chan struct{}   // closed when there is a newer map than at the time of the call
 }
 
 // Admin is everything that changes the cluster or the process.
 type Admin interface {
 	cluster.Admin
 	Process
+	Debugger
+	DataWriter
+	Announcer
+	ConfigFile
+	UserFile
+	UserChanger
+	LibraryChanger
 }
 
 // Process serves the commands about the process and its disk.
@@ -151,6 +162,51 @@ type Process interface {
 // ShutdownOptions are the modifiers of SHUTDOWN.
 type ShutdownOptions struct {
 	NoSave, Save, Now, Force, Abort bool
+}
+
+// Debugger serves subcommands of DEBUG that reach into the node.
+type Debugger interface {
+	// SetActiveExpire sets whether expired keys are deleted at once, or stay hidden for a while.
+	SetActiveExpire(on bool)
+	// Reload writes the data as a snapshot, reads that as a restart would, and compares the two.
+	Reload(ctx context.Context) error
+}
+
+// DataWriter writes this node's data as an RDB file: all that was acknowledged before the call, as
+// of one moment.
+type DataWriter interface {
+	WriteData(ctx context.Context, w io.Writer) error
+}
+
+// Announcer tells the cluster under which addresses this node wants to be known (CONFIG SET
+// cluster-announce-...). It returns once the map has them, or why it can't. A new bus address may
+// be accepted before the map has it.
+type Announcer interface {
+	Announce(ctx context.Context, a config.Announce) error
+}
+
+// ConfigFile is the file that the node was started with, for CONFIG REWRITE. Writing replaces it
+// atomically.
+type ConfigFile interface {
+	ReadConfigFile() ([]byte, error)
+	WriteConfigFile(content []byte) error
+}
+
+// UserFile is the file that aclfile names. Writing replaces it atomically.
+type UserFile interface {
+	ReadUserFile() ([]byte, error)
+	WriteUserFile(content []byte) error
+}
+
+// UserChanger changes the users of the cluster's map. It returns once this node has the new map.
+type UserChanger interface {
+	ChangeUsers(ctx context.Context, c slotmap.Change) error
+}
+
+// LibraryChanger changes the cluster's libraries of functions. It returns once the map has the
+// change.
+type LibraryChanger interface {
+	ChangeLibraries(ctx context.Context, c slotmap.Change) error
 }
 
 // Inspector shows what runs inside this node. All of it is cheap: it may be called for every INFO.
@@ -200,54 +256,6 @@ type KeyStats struct {
 
 	// For how long the keys have taken more than maxmemory: in all, and since they last took less.
 	ExcessNanos, CurrentExcessNanos int64
-}
-
-// Abilities that the node's Admin may have besides the interface itself. Without one, the command
-// that needs it answers an error.
-
-// Debugger serves subcommands of DEBUG that reach into the node.
-type Debugger interface {
-	// SetActiveExpire sets whether expired keys are deleted at once, or stay hidden for a while.
-	SetActiveExpire(on bool)
-	// Reload writes the data as a snapshot, reads that as a restart would, and compares the two.
-	Reload(ctx context.Context) error
-}
-
-// DataWriter writes this node's data as an RDB file: all that was acknowledged before the call, as
-// of one moment.
-type DataWriter interface {
-	WriteData(ctx context.Context, w io.Writer) error
-}
-
-// Announcer tells the cluster under which addresses this node wants to be known (CONFIG SET
-// cluster-announce-...). It returns once the map has them, or why it can't. A new bus address may
-// be accepted before the map has it.
-type Announcer interface {
-	Announce(ctx context.Context, a config.Announce) error
-}
-
-// ConfigFile is the file that the node was started with, for CONFIG REWRITE. Writing replaces it
-// atomically.
-type ConfigFile interface {
-	ReadConfigFile() ([]byte, error)
-	WriteConfigFile(content []byte) error
-}
-
-// UserFile is the file that aclfile names. Writing replaces it atomically.
-type UserFile interface {
-	ReadUserFile() ([]byte, error)
-	WriteUserFile(content []byte) error
-}
-
-// UserChanger changes the users of the cluster's map. It returns once this node has the new map.
-type UserChanger interface {
-	ChangeUsers(ctx context.Context, c slotmap.Change) error
-}
-
-// LibraryChanger changes the cluster's libraries of functions. It returns once the map has the
-// change.
-type LibraryChanger interface {
-	ChangeLibraries(ctx context.Context, c slotmap.Change) error
 }
 
 // Outcomes of calls of a Shard and a DataInspector.

@@ -22,8 +22,7 @@ const longWriteTimeout = 30 * time.Second
 
 // takesLong reports whether a write would delay other clients unless runLong runs it.
 func (c *Conn) takesLong(op *fsm.Op) bool {
-	prepares := c.srv.prepares
-	return prepares != nil && op.Spec.Flags.Has(command.Builds) && prepares.TakesLong(op)
+	return op.Spec.Flags.Has(command.Builds) && c.srv.shard.TakesLong(op)
 }
 
 // runLong prepares a write, lets add put it or its transaction into the pipeline, and commits that.
@@ -34,7 +33,7 @@ func (c *Conn) runLong(op *fsm.Op, add func()) {
 	defer cancel()
 	r := newReservation(c, op, ctx.Done())
 	defer c.srv.reserved.CompareAndSwap(r, nil)
-	c.srv.prepares.Prepare(ctx, op, func() {
+	c.srv.shard.Prepare(ctx, op, func() {
 		c.srv.reserved.Store(r)
 		context.AfterFunc(ctx, c.srv.clients.notifyBlocked)
 	})

@@ -28,7 +28,7 @@ func TestReservation(t *testing.T) {
 	} {
 		bubble(t, func(t *testing.T, f *fixture) {
 			hold := make(chan struct{})
-			f.server.prepares = reservingPreparer{slowPreparer{hold}}
+			usePreparer(f.server, reservingPreparer{slowPreparer{hold}})
 			long, writer, other := f.dial(), f.dial(), f.dial()
 			writer.want(":1|", "SADD {k}s a")
 			long.send(c.long + "\r\n")
@@ -48,7 +48,7 @@ func TestReservation(t *testing.T) {
 func TestHangUpDuringAReservation(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
 		hold := make(chan struct{})
-		f.server.prepares = reservingPreparer{slowPreparer{hold}}
+		usePreparer(f.server, reservingPreparer{slowPreparer{hold}})
 		long, gone, stays := f.dial(), f.dial(), f.dial()
 		long.want(":2|", "RPUSH {k}s 1 2")
 		long.want("", "SORT {k}s STORE {k}to")

@@ -364,7 +364,7 @@ func (w *worker) submit() (works bool) {
 		standIn = new(Conn)
 	}
 	w.begin(standIn)
-	w.loop.srv.submits.Submit(w.loop.srv.ctx, requests, answered)
+	w.loop.srv.shard.Submit(w.loop.srv.ctx, requests, answered)
 	if !w.turning.CompareAndSwap(standIn, nil) {
 		return false
 	}
@@ -402,7 +402,7 @@ func (w *worker) turn(c *Conn) (works bool) {
 			w.withdraw(c)
 		}
 	case err == nil && c.loop.submitted:
-		l.srv.submits.Submit(l.srv.ctx, []*fsm.Request{c.pipeline.request},
+		l.srv.shard.Submit(l.srv.ctx, []*fsm.Request{c.pipeline.request},
 			[]func(err error){c.loop.answered})
 	case err == nil && !c.over():
 		l.takeBack(c)
@@ -566,7 +566,7 @@ func (c *Conn) turn() error {
 	}
 	if c.loop.submitted {
 		c.loop.submitted = false
-		c.pipeline.conclude(c.srv.submits.Outcome(c.loop.outcome))
+		c.pipeline.conclude(c.srv.shard.Outcome(c.loop.outcome))
 		if c.pipeline.follows {
 			return c.runAll()
 		}
@@ -590,7 +590,7 @@ func (c *Conn) turn() error {
 // request.
 func (c *Conn) hasTurn() bool {
 	w := c.loop.worker
-	return w != nil && c.srv.submits != nil && w.turning.Load() == c
+	return w != nil && w.turning.Load() == c
 }
 
 // look reads once, and reports whether there is anything to do. It enforces the same limits as

@@ -62,7 +62,7 @@ func TestLongTurn(t *testing.T) {
 func TestGroupThatHangs(t *testing.T) {
 	looped(t, func(t *testing.T, f *fixture) {
 		s := &hungShard{f.shard, make(chan struct{})}
-		f.server.submits = s
+		f.server.shard = s
 		writer, reader := f.dial(), f.dial()
 		writer.send("SET k v\r\n")
 		time.Sleep(3 * turnLimit)
@@ -90,7 +90,7 @@ func (s *hungShard) Submit(ctx context.Context, requests []*fsm.Request, tell []
 func TestWritesGoTogether(t *testing.T) {
 	looped(t, func(t *testing.T, f *fixture) {
 		s := &submissions{machineShard: f.shard}
-		f.server.submits = s
+		f.server.shard = s
 		f.lend().holds = func() { time.Sleep(turnLimit / 2) } // meanwhile nobody has a turn
 		busy := f.dial()
 		clients := []*client{f.dial(), f.dial(), f.dial(), f.dial()}
@@ -120,7 +120,7 @@ func TestWaitBehindWrites(t *testing.T) {
 	looped(t, func(t *testing.T, f *fixture) {
 		f.withReplicas().set(1, false)
 		s := &submissions{machineShard: f.shard}
-		f.server.submits = s
+		f.server.shard = s
 		f.lend().holds = func() { time.Sleep(turnLimit / 2) } // meanwhile nobody has a turn
 		busy := f.dial()
 		clients := []*client{f.dial(), f.dial(), f.dial()}
@@ -164,7 +164,7 @@ func TestRepliesOfOneEntryAreBounded(t *testing.T) {
 	const valueBytes, copies, limit, clients = 100_000, 20, 4 << 20, 20
 	looped(t, func(t *testing.T, f *fixture) {
 		s := &submissions{machineShard: f.shard}
-		f.server.submits = s
+		f.server.shard = s
 		busy, modest := f.dial(), f.dial()
 		busy.want(fmt.Sprintf(":%d|", valueBytes), fmt.Sprintf("SETRANGE big %d x", valueBytes-1))
 		modest.want("+PONG|", "PING")
@@ -199,7 +199,7 @@ func TestRepliesOfOneEntryAreBounded(t *testing.T) {
 // Nothing more is written for a client that has lost a reply: it could not be answered.
 func TestNoWriteBehindADroppedReply(t *testing.T) {
 	looped(t, func(t *testing.T, f *fixture) {
-		f.server.submits = &submissions{machineShard: f.shard}
+		f.server.shard = &submissions{machineShard: f.shard}
 		c, other := f.dial(), f.dial()
 		other.want(":300001|", "SETRANGE big 300000 x")
 		f.server.replyMemory.Add(3 * maxClientMemoryBytes)
@@ -495,7 +495,7 @@ func TestReplacedWorkerReturnsDuringASubmit(t *testing.T) {
 		gone, writer := f.dial(), f.dial()
 		gone.want("", "BLPOP q 0")
 		s := gatedShard{f.shard, make(chan chan struct{})}
-		f.server.submits = s
+		f.server.shard = s
 		readers, reads := []*client{f.dial(), f.dial(), f.dial()}, 0
 		f.lend().holds = func() {
 			switch reads++; reads {

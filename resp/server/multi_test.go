@@ -208,7 +208,7 @@ func (p *preparer) Prepare(_ context.Context, op *fsm.Op, _ func()) {
 func TestLongWritesArePrepared(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
 		p := &preparer{}
-		f.server.prepares = p
+		usePreparer(f.server, p)
 		c := f.dial()
 		c.do("SADD {k}a 1 2", "SADD {k}b 2 3", "SUNIONSTORE {k}x {k}a", "SUNIONSTORE {k}x {k}a {k}b")
 		c.want("+OK|+QUEUED|+QUEUED|+QUEUED|*3|:2|:1|:3|", "MULTI", "SINTERSTORE {k}y {k}a",

@@ -91,7 +91,7 @@ func shutdown(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		w.Error(resp.ErrSyntax)
 		return
 	}
-	if o.Save && s.busy() { // the snapshot would wait for the script
+	if o.Save && s.shard.Busy() { // the snapshot would wait for the script
 		w.Error(s.busyText())
 		return
 	}

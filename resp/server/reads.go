@@ -21,7 +21,7 @@ import (
 // gives them another turn when it is over (loop.go). Only a command in the midst of a pipeline that
 // needs the reads before it to be final makes its goroutine wait (prove).
 
-// Peeker is a Shard that can read first and prove later.
+// Peeker is the part of a Shard that can read first and prove later.
 type Peeker interface {
 	// Peek answers a quick read from the present state into w, by a clock that said now (ms since
 	// 1970). The answer must not leave this node unless the proof holds for the term. A nil proof:
@@ -117,7 +117,7 @@ func (r *reads) prefetch() {
 		r.prefetched--
 		return
 	}
-	if c.in.waiting() == 0 || c.srv.peeker == nil || len(r.one.Args) < 2 {
+	if c.in.waiting() == 0 || len(r.one.Args) < 2 {
 		return
 	}
 	if r.ahead == nil {
@@ -125,7 +125,7 @@ func (r *reads) prefetch() {
 	}
 	keys := resp.FirstArguments(append(r.ahead, r.one.Args[1]), c.in.buf[c.in.start:c.in.end])
 	if r.prefetched = len(keys) - 1; len(keys) >= minPrefetched {
-		c.srv.peeker.Prefetch(c.session.database, keys)
+		c.srv.shard.Prefetch(c.session.database, keys)
 	}
 	clear(keys)
 }
@@ -148,14 +148,11 @@ func (r *reads) runIfAny(op fsm.Op) (answered bool) {
 // peek answers r.one from the present state, if the shard can do that.
 func (r *reads) peek() bool {
 	c := r.c
-	if c.srv.peeker == nil {
-		return false
-	}
 	from := c.out.Len()
 	if len(r.peeked) == 0 {
 		r.now = time.Now().UnixMilli()
 	}
-	proof, term := c.srv.peeker.Peek(&r.one, c.out, r.now)
+	proof, term := c.srv.shard.Peek(&r.one, c.out, r.now)
 	if proof == nil {
 		return false
 	}
@@ -181,7 +178,7 @@ func (r *reads) peek() bool {
 
 // glance answers r.one on a replica, if no read index is needed or this pipeline already has one.
 func (r *reads) glance() bool {
-	return r.c.srv.peeker != nil && r.c.srv.peeker.PeekReplica(&r.one, r.c.out, r.readIndex)
+	return r.c.srv.shard.PeekReplica(&r.one, r.c.out, r.readIndex)
 }
 
 // forgetProofs is called before more input is received, for which they would not hold.

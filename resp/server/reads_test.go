@@ -80,7 +80,7 @@ func (l *lender) AwaitProof(context.Context, uint64, uint64) bool {
 // lend makes the fixture's shard a Peeker.
 func (f *fixture) lend() *lender {
 	l := &lender{shard: f.shard, term: 7}
-	f.server.peeker = l
+	usePeeker(f.server, l)
 	return l
 }
 
@@ -233,7 +233,7 @@ type roundProof struct {
 
 func (f *fixture) proveByRounds() *roundProof {
 	p := &roundProof{lender: f.lend()}
-	f.server.peeker = p
+	usePeeker(f.server, p)
 	return p
 }
 

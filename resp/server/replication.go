@@ -211,7 +211,6 @@ func parseWait(args [][]byte) (n int64, limit time.Duration, text string) {
 
 const (
 	errNoReplication = "ERR redis-server cannot be a replica of this node"
-	errNoData        = "ERR this node has no data to send"
 
 	maxSyncs         = 8 // files that are sent at once
 	syncPieceBytes   = 256 << 10
@@ -282,7 +281,7 @@ func (p permits) take(ctx context.Context) bool {
 func (p permits) free() { <-p }
 
 // writeFile writes the file that the client wants.
-func (s *Server) writeFile(c *Conn, node DataWriter, w io.Writer) error {
+func (s *Server) writeFile(c *Conn, w io.Writer) error {
 	var codes []string
 	if !c.session.noFunctions {
 		for _, l := range s.topology.Map().Libraries() {
@@ -298,10 +297,10 @@ func (s *Server) writeFile(c *Conn, node DataWriter, w io.Writer) error {
 		return file.Footer()
 	}
 	if len(codes) == 0 {
-		return node.WriteData(c.Context(), w)
+		return s.admin.WriteData(c.Context(), w)
 	}
 	adder := rdb.NewFunctionAdder(w, codes)
-	if err := node.WriteData(c.Context(), adder); err != nil {
+	if err := s.admin.WriteData(c.Context(), adder); err != nil {
 		return err
 	}
 	return adder.Close()
@@ -310,11 +309,6 @@ func (s *Server) writeFile(c *Conn, node DataWriter, w io.Writer) error {
 // sendData is SYNC. The file's length is not known in advance, so an EOF mark ends it.
 func sendData(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	c.handover.beforeBackup()
-	node, ok := s.admin.(DataWriter)
-	if !ok {
-		w.Error(errNoData)
-		return
-	}
 	if !s.syncs.take(c.Context()) {
 		return // the client is gone
 	}
@@ -329,7 +323,7 @@ func sendData(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	out := &stream{c: c, head: "$EOF:" + mark + "\r\n"}
 	defer out.freeProcessor()
 	file := bufio.NewWriterSize(out, syncPieceBytes)
-	err := s.writeFile(c, node, file)
+	err := s.writeFile(c, file)
 	if err != nil && out.head != "" { // nothing was sent
 		w.Error(resp.ErrorText(err))
 		return

@@ -62,7 +62,7 @@ func TestWaitingReadLosesItsRight(t *testing.T) {
 		for rules, tells := range map[string]bool{"resetkeys ~other": false, "resetkeys ~k": true} {
 			bubble(t, func(t *testing.T, f *fixture) {
 				owner, c := f.dial(), f.dialAsMe()
-				f.server.shard, f.server.peeker = lateReads{f.shard}, nil
+				f.server.shard = lateReads{f.shard}
 				c.do(requests...)
 				owner.want("+OK|+OK|", "ACL SETUSER me "+rules, "SET k later")
 				time.Sleep(time.Minute) // virtual

@@ -192,7 +192,7 @@ func (s *Server) redirect(op *fsm.Op, by asker) string {
 		}
 		return text
 	}
-	if d, ok := s.shard.(CutDetector); ok && by.readonly && d.LeaderUnreachable() {
+	if by.readonly && s.shard.LeaderUnreachable() {
 		by.readonly = false // the next attempt here would fail too
 	}
 	where, text := s.route(routeQuery{

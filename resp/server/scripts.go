@@ -259,10 +259,7 @@ func (s *Server) newScripts(engine scripts.Engine) *scripts.Handler {
 	return &scripts.Handler{
 		Cache: scripts.NewCache(), Engine: engine, CatchUps: &scripts.CatchUps{},
 		Map: s.topology.Map, Running: s.running, Changing: scripts.NewChangeLock(),
-		Kill: func() bool {
-			shard, ok := s.shard.(Scripts)
-			return ok && shard.KillScript()
-		},
+		Kill: s.shard.KillScript,
 	}
 }
 
@@ -277,20 +274,12 @@ func (c *Conn) scriptHandler() *scripts.Handler {
 
 // running returns the script or function that is running.
 func (s *Server) running() (r scripts.Running) {
-	if shard, ok := s.shard.(Scripts); ok {
-		r.Command, r.Since = shard.RunningScript()
-	}
+	r.Command, r.Since = s.shard.RunningScript()
 	if r.Command != nil {
 		f := s.fronts[s.table.Lookup(r.Command[0])]
 		r.Function = f != nil && f.function
 	}
 	return r
-}
-
-// busy reports whether a script has been running for too long.
-func (s *Server) busy() bool {
-	scripts, ok := s.shard.(Scripts)
-	return ok && scripts.Busy()
 }
 
 // busyText returns the BUSY error for the running script or function.
@@ -299,16 +288,11 @@ func (s *Server) busyText() string {
 	return running.BusyText()
 }
 
-var errNoLibraries = errors.New("ERR this node cannot change functions")
-
 func (c *Conn) changeLibraries(ctx context.Context, change slotmap.Change) error {
 	if text := c.lostPermission(); text != "" {
 		return errors.New(text)
 	}
-	if admin, ok := c.srv.admin.(LibraryChanger); ok {
-		return admin.ChangeLibraries(ctx, change)
-	}
-	return errNoLibraries
+	return c.srv.admin.ChangeLibraries(ctx, change)
 }
 
 func prepareFcall(own scriptSpecs) func(*Conn, *call) string {
@@ -328,7 +312,7 @@ func awaitFunction(c *Conn, name string) bool {
 		return found
 	}
 	for {
-		newer := c.srv.newerMap()
+		newer := c.srv.topology.Changed()
 		if c.srv.topology.Map().Function(name) != nil {
 			return true
 		}

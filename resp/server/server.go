@@ -86,12 +86,8 @@ type Server struct {
 	cfg      *config.Live
 	topology Topology
 	shard    Shard
-	peeker   Peeker    // shard, if it implements the interface
-	prepares Preparer  // likewise
-	submits  Submitter // likewise
-	loop     *loop     // serves connections that need no goroutine
+	loop     *loop // serves connections that need no goroutine
 	hangups  hangups
-	memory   Memory // nil: there is no limit
 	admin    Admin
 	inspect  Inspector
 	cluster  *cluster.Handler // of CLUSTER
@@ -176,10 +172,6 @@ func New(d Deps) (*Server, error) {
 		s.dialer = dialTCP
 	}
 	s.scripts = s.newScripts(d.Scripts)
-	s.peeker, _ = d.Shard.(Peeker)
-	s.submits, _ = d.Shard.(Submitter)
-	s.prepares, _ = d.Shard.(Preparer)
-	s.memory, _ = d.Shard.(Memory)
 	slotCost := func(slot uint16) cluster.SlotCost {
 		return cluster.SlotCost(s.history.Slots.Of(slot))
 	}

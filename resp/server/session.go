@@ -245,7 +245,7 @@ func (c *Conn) authenticate(name, password []byte) bool {
 func (c *Conn) findUser(name, passwordHash string) (known *knownUsers, u *acl.User) {
 	s := c.srv
 	for {
-		newer := s.newerMap()
+		newer := s.topology.Changed()
 		known = s.users()
 		u = known.named[name]
 		if name == slotmap.DefaultUser {

@@ -41,6 +41,7 @@ func (c *toyCluster) change(changes ...slotmap.Change) error {
 // toyNode is a whole node over real TCP, without Raft: its keys are its own, and the map is in
 // memory. It exists to show the frontend to a real redis-cli.
 type toyNode struct {
+	Admin // nil: a toy has only the methods below, and those of cluster_cli_test.go
 	*fakeInspector
 	*machineShard
 	world *toyWorld
@@ -62,14 +63,6 @@ type toyWorld struct {
 	mu    sync.Mutex // held while nodes grows, and while another goroutine than the test's reads it
 	nodes []*toyNode
 }
-
-var (
-	_ Topology = (*toyNode)(nil)
-	_ Shard    = (*toyNode)(nil)
-	_ Admin    = (*toyNode)(nil)
-
-	_ ConfigFile = (*toyNode)(nil)
-)
 
 // startToys starts n lone nodes.
 func startToys(t *testing.T, n int) *toyWorld {
@@ -158,6 +151,8 @@ func (n *toyNode) Map() *slotmap.Map {
 	return c.m
 }
 
+func (*toyNode) Behind() []slotmap.NodeID          { return nil }
+func (*toyNode) Changed() <-chan struct{}          { return nil }
 func (*toyNode) Displaced(*slotmap.Node) bool      { return false }
 func (*toyNode) AcceptsClients(*slotmap.Node) bool { return false }
 func (n *toyNode) Self() slotmap.NodeID            { _, id := n.at(); return id }

@@ -336,11 +336,7 @@ func (s *Server) checkMasterAuth(cfg *config.Config) error {
 
 // readUserFile reads the aclfile; problem is why it cannot.
 func (s *Server) readUserFile() (content []byte, problem string) {
-	file, ok := s.admin.(UserFile)
-	if !ok {
-		return nil, errNotPossible
-	}
-	content, err := file.ReadUserFile()
+	content, err := s.admin.ReadUserFile()
 	if err != nil {
 		return nil, fmt.Sprintf("Error loading ACLs, opening file '%s': %s",
 			s.cfg.Load().Security.ACLFile, config.ReasonOf(err))
@@ -367,10 +363,6 @@ type userChange struct {
 func (s *Server) changeUsers(
 	c *Conn, decide func(now *knownUsers) userChange,
 ) (text string) {
-	admin, ok := s.admin.(UserChanger)
-	if !ok {
-		return errNotPossible
-	}
 	// One at a time: of all changes made from the same map, the log takes all and applies only one.
 	waiting, cancel := context.WithTimeout(c.ctx, earlierChangesWait)
 	defer cancel()
@@ -386,15 +378,13 @@ func (s *Server) changeUsers(
 		stays := func(c *Conn, u *acl.User) bool { return s.mayWait(c, u) && s.mayListen(c, u) }
 		s.withdrawAll(s.ctx, s.closeGone(stays))
 	}()
-	return s.commitUsers(c, admin, decide)
+	return s.commitUsers(c, decide)
 }
 
 // commitUsers proposes what decide returns, until it has decided on the newest users.
-func (s *Server) commitUsers(
-	c *Conn, admin UserChanger, decide func(now *knownUsers) userChange,
-) (text string) {
+func (s *Server) commitUsers(c *Conn, decide func(now *knownUsers) userChange) (text string) {
 	for caughtUp := false; ; {
-		newer := s.newerMap()
+		newer := s.topology.Changed()
 		now := s.users()
 		if text := c.lostPermission(); text != "" {
 			return text
@@ -418,7 +408,7 @@ func (s *Server) commitUsers(
 		if len(now.stored) == 0 {
 			s.accounts.proposed.Store(&stored.Users)
 		}
-		err := admin.ChangeUsers(c.ctx, stored)
+		err := s.admin.ChangeUsers(c.ctx, stored)
 		switch {
 		case err == nil:
 			c.noteOwnChange(change)
@@ -458,11 +448,10 @@ func (k *knownUsers) mustBeStored() bool {
 // node: an empty change brings the newest map. Unlike AwaitLatestMap it also waits for the other
 // nodes, since the client may be repeating a change whose answer was lost.
 func (s *Server) catchUp(ctx context.Context) error {
-	admin, ok := s.admin.(UserChanger)
-	if !ok || len(s.topology.Map().Nodes()) < 2 {
+	if len(s.topology.Map().Nodes()) < 2 {
 		return nil
 	}
-	return admin.ChangeUsers(ctx, slotmap.ChangeUsers(nil, nil, 0))
+	return s.admin.ChangeUsers(ctx, slotmap.ChangeUsers(nil, nil, 0))
 }
 
 // toStored converts change to a change of the map. If the map has no users yet, it includes all.
@@ -576,9 +565,9 @@ func (s *Server) mayListen(c *Conn, u *acl.User) bool {
 
 // watchUsers calls closeGone whenever a new map changes the users. This covers changes made on
 // other nodes, and connections that send no commands.
-func (s *Server) watchUsers(changed func() <-chan struct{}, allowed userCheck) {
+func (s *Server) watchUsers(allowed userCheck) {
 	for last := s.users().userList; ; {
-		newer := changed()
+		newer := s.topology.Changed()
 		if now := s.users().userList; now != last {
 			// The group may be held up by a script. The next change must not wait for that.
 			withdrawals := s.closeGone(allowed)

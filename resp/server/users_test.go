@@ -589,7 +589,7 @@ func TestClosedClientReadsNothingNew(t *testing.T) {
 			bubble(t, func(t *testing.T, f *fixture) {
 				owner, c := f.dial(), f.dial()
 				c.want("+OK|+OK|", "ACL SETUSER me on nopass +@all ~*", "AUTH me x")
-				f.server.shard, f.server.peeker = slowReads{f.shard}, nil
+				f.server.shard = slowReads{f.shard}
 				c.do("SET k v", "CLIENT ID", read)
 				owner.do(stop)
 				f.dial().want("+OK|", "SET k secret")

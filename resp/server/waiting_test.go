@@ -281,7 +281,7 @@ func TestPauseWaitsForWrites(t *testing.T) {
 			bubble(t, func(t *testing.T, f *fixture) {
 				hold := make(chan struct{})
 				if strings.Contains(write, "STORE") {
-					f.server.prepares = slowPreparer{hold}
+					usePreparer(f.server, slowPreparer{hold})
 				} else {
 					f.shard.do = func(_ context.Context, r *fsm.Request) error {
 						<-hold

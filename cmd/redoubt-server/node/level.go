@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -18,9 +17,7 @@ import (
 // two nodes that are alone, the one with the lower level moves. A node keeps its level while it
 // does not know whether a cluster has added it: that cluster cannot rise before the join has ended.
 
-var _ cluster.Levels = (*topology)(nil)
-
-// Behind implements cluster.Levels.
+// Behind implements cluster.Topology.
 func (t *topology) Behind() (ids []slotmap.NodeID) {
 	if member := t.metaMember(); member != nil {
 		for _, b := range member.Behind() {

@@ -45,6 +45,7 @@ func (f *fakeTopology) Map() *slotmap.Map    { return f.m }
 func (f *fakeTopology) Self() slotmap.NodeID { return nodeSelf }
 
 func (f *fakeTopology) Displaced(n *slotmap.Node) bool      { return n.ID == f.displaced }
+func (*fakeTopology) Behind() []slotmap.NodeID              { return nil }
 func (f *fakeTopology) AcceptsClients(n *slotmap.Node) bool { return n.ID == f.accepting }
 
 // fakeGroup is this node's own group, led by whom a test says.

@@ -99,10 +99,8 @@ func (h *Handler) info(_ context.Context, _ [][]byte, w *resp.Writer) {
 // keep it from rising, since they run an older build or do not answer.
 func (h *Handler) levelText() string {
 	var behind []string
-	if l, ok := h.node.Topology.(Levels); ok {
-		for _, id := range l.Behind() {
-			behind = append(behind, string(id))
-		}
+	for _, id := range h.node.Topology.Behind() {
+		behind = append(behind, string(id))
 	}
 	return fmt.Sprintf("cluster_level:%d\r\ncluster_level_waits_for:%s\r\n",
 		h.node.Topology.Map().Level, strings.Join(behind, ","))

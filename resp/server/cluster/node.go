@@ -35,11 +35,7 @@ type Topology interface {
 	// AcceptsClients reports whether n is a master with slots whose client port is open, though it
 	// is marked as failed.
 	AcceptsClients(n *slotmap.Node) bool
-}
-
-// Levels is implemented by a Topology that can tell for which nodes the cluster waits before its
-// level rises.
-type Levels interface {
+	// Behind returns the nodes for which the cluster waits before its level rises.
 	Behind() []slotmap.NodeID
 }
 
