@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -188,6 +187,7 @@ func (t *target) hasDatabase(ctx context.Context, db int) error {
 type sender struct {
 	target *target
 	links  map[string]*link // by address
+	out    []byte           // what is being sent; kept for its memory
 }
 
 func newSender(t *target) *sender { return &sender{target: t, links: map[string]*link{}} }
@@ -323,16 +323,16 @@ func (s *sender) write(ctx context.Context, addr string, requests []*request) er
 		s.drop(addr)
 		return err
 	}
-	texts := make([][]byte, 0, len(requests))
+	s.out = s.out[:0]
 	db := l.db
 	for _, r := range requests {
 		if r.db != db {
 			db = r.db
-			texts = append(texts, client.AppendCommand(nil, "SELECT", strconv.Itoa(db)))
+			s.out = client.AppendCommand(s.out, "SELECT", strconv.Itoa(db))
 		}
-		texts = append(texts, r.text)
+		s.out = append(s.out, r.text...)
 	}
-	if err := l.Send(bytes.Join(texts, nil), retryTimeout).Err; err != nil {
+	if err := l.Send(s.out, retryTimeout).Err; err != nil {
 		s.drop(addr)
 		for _, r := range requests {
 			r.unsure = true
