@@ -123,7 +123,7 @@ func (g *Group) endHold(ctx context.Context, e replica.Entry) error {
 			continue
 		}
 		if g.replica.IsLeader() { // that member can serve clients, and this one cannot
-			_ = g.askTransfer(ctx, successor{id, g.replica.LastIndex()})
+			_ = g.transfer(ctx, causeAnyone, []string{id})
 		}
 		return g.copyState(ctx, id, e.Index)
 	}

@@ -21,7 +21,7 @@ import (
 // (waits.go), makes the gates follow the map (gates.go), moves slots (migrate.go), evicts keys
 // (evict.go), changes the members (members.go), reports itself to the metadata group, looks at the
 // disks (space.go) and compares states (compare.go). A witness that is elected hands over instead
-// (successor.go).
+// (witness_leader.go).
 
 const (
 	// dutyInterval is about how often a leader does its duties if no event wakes it.
@@ -190,7 +190,7 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	r.evict(ctx)
 	r.members(ctx, m)
 	r.report(ctx, m)
-	r.space(ctx)
+	r.space(ctx, r.want(m).data)
 	r.compareStates(ctx, m)
 }
 

@@ -107,13 +107,14 @@ func (r *leaderTerm) startHandOver(ctx context.Context, w wanted, s step) {
 	g := r.g
 	r.wg.Go(func() {
 		defer r.handingOver.finish()
-		if s.kind == stepDetour {
-			r.detour(ctx, s.server)
-			return
+		switch self := g.opt.ServerID; {
+		case s.kind == stepDetour:
+			r.detour(ctx)
+		case w.hasMoved(self):
+			_ = g.transfer(ctx, causeMoved, w.candidates()) // a later round tries again
+		default:
+			_ = g.transfer(ctx, causeLeaving, w.data)
 		}
-		g.transferIfReady(ctx, w.candidates(g.opt.ServerID), func(to string) {
-			g.log.Info("this node leaves its group: handing over", "to", to)
-		})
 	})
 }
 
@@ -223,8 +224,8 @@ const (
 	stepLearner           // add as a learner
 	stepPromote           // learner to voter
 	stepRemove            // take out
-	stepTransfer          // this leader must go: the server, or a quicker one, takes over
-	stepDetour            // the same, but the server only passes the leadership on
+	stepTransfer          // this leader must go; successor.go chooses who takes over
+	stepDetour            // the same, but its successor only passes the leadership on
 )
 
 // String is how logs name the kind.
@@ -491,7 +492,7 @@ func wantedStep(
 		}
 	}
 	if !slices.Contains(wantedIDs, self) {
-		return handOver(in, w.data, peers)
+		return step{kind: stepTransfer}
 	}
 	return step{}
 }
@@ -657,16 +658,4 @@ func catchingUp(in map[string]bool, data []string, peers map[string]peerState) b
 		}
 	}
 	return false
-}
-
-// handOver names the candidate that takes over from a leader that must go.
-func handOver(in map[string]bool, candidates []string, peers map[string]peerState) step {
-	best := step{}
-	var lag uint64
-	for _, id := range candidates {
-		if p := peers[id]; in[id] && p.alive && (best.kind == stepNone || p.lag < lag) {
-			best, lag = step{stepTransfer, id}, p.lag
-		}
-	}
-	return best
 }

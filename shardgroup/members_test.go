@@ -157,11 +157,8 @@ func TestNextStep(t *testing.T) {
 		{"a witness that becomes a member has lost nothing", servers(v("a", "b", "c:1~w"), "c:1"),
 			wanted{data: v("a", "b", "c:1")},
 			map[string]peerState{"b": up, "c:1~w": up, "c:1": up}, step{stepPromote, "c:1"}},
-		{"a leader that must go hands over to the least lagging voter", servers(v("a", "b", "c")),
-			wanted{data: v("b", "c")},
-			map[string]peerState{"b": {alive: true, lag: 9}, "c": up}, step{stepTransfer, "c"}},
-		{"a leader that must go waits for somebody", servers(v("a", "b")), wanted{data: v("b")},
-			map[string]peerState{"b": dead}, step{}},
+		{"a leader that must go hands over", servers(v("a", "b", "c")), wanted{data: v("b", "c")},
+			map[string]peerState{"b": up, "c": up}, step{kind: stepTransfer}},
 	} {
 		if got := nextStep("a", c.have, c.want, c.peers); got != c.step {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.step)
@@ -183,21 +180,19 @@ func TestStepIfMoved(t *testing.T) {
 		step  step
 	}{
 		{"to a member", servers(v("a", "b")), wanted{data: v("b")}, peers{"b": up},
-			step{stepTransfer, "b"}},
+			step{kind: stepTransfer}},
 		{"to a forgotten one", servers(v("a", "l"), "c"), wanted{data: v("c"), leavingMembers: v("l")},
-			peers{"l": up, "c": up}, step{stepTransfer, "l"}},
+			peers{"l": up, "c": up}, step{kind: stepTransfer}},
 		{"not if it is being forgotten itself", servers(v("a", "l"), "c"),
 			wanted{data: v("c"), leavingMembers: v("a", "l")}, peers{"l": up, "c": up}, step{}},
 		{"by way of the witness", servers(v("a", "b", "w")), wanted{data: v("b")},
-			peers{"b": dead, "w": up}, step{stepDetour, "w"}},
+			peers{"b": dead, "w": up}, step{kind: stepDetour}},
 		{"not before the member is dead", servers(v("a", "b", "w")), wanted{data: v("b")},
 			peers{"w": up}, step{}},
 		{"not for a failed member", servers(v("a", "f", "w")), wanted{data: v("f")},
 			peers{"f": dead, "w": up}, step{}},
-		{"not during a copy", servers(v("a", "b", "w"), "c"), wanted{data: v("b", "c")},
-			peers{"b": dead, "c": {copying: true}, "w": up}, step{}},
-		{"not to a dead witness", servers(v("a", "b", "w")), wanted{data: v("b")},
-			peers{"a": up, "b": dead, "w": dead}, step{}},
+		{"no detour during a copy", servers(v("a", "b", "w"), "c"), wanted{data: v("b", "c")},
+			peers{"b": dead, "c": {copying: true}, "w": up}, step{kind: stepTransfer}},
 	} {
 		if got := c.want.stepIfMoved(m, "a", c.have, c.peers); got != c.step {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.step)

@@ -29,13 +29,8 @@ func (w *wanted) hasMoved(id string) bool {
 	return !slices.Contains(w.data, id) && !slices.Contains(w.leavingMembers, id)
 }
 
-// candidates lists the members to which a leader that must go may hand over.
-func (w *wanted) candidates(self string) []string {
-	if w.hasMoved(self) {
-		return slices.Concat(w.data, w.leavingMembers)
-	}
-	return w.data
-}
+// candidates lists the members to which a leader that has moved may hand over.
+func (w *wanted) candidates() []string { return slices.Concat(w.data, w.leavingMembers) }
 
 // stepIfMoved says how a leader hands over if it has moved, and can do so now.
 func (w *wanted) stepIfMoved(
@@ -44,28 +39,30 @@ func (w *wanted) stepIfMoved(
 	if !w.hasMoved(self) {
 		return step{}
 	}
-	voters, candidates := otherVoters(have, self), w.candidates(self)
-	if slices.ContainsFunc(candidates, func(id string) bool { return peers[id].heard() }) {
-		return handOver(voters, candidates, peers)
+	heard := func(id string) bool { return peers[id].heard() }
+	cutOff := func(id string) bool {
+		s, _ := have.Find(id)
+		return s.Voter && peers[id].dead && !m.Node(nodeOf(id)).HasFault()
 	}
-	cutOff := slices.ContainsFunc(candidates, func(id string) bool {
-		return voters[id] && peers[id].dead && !m.Node(nodeOf(id)).HasFault()
-	})
-	if to := handOver(voters, have.VoterIDs(), peers).server; cutOff && to != "" {
-		return step{stepDetour, to}
+	switch candidates := w.candidates(); {
+	case slices.ContainsFunc(candidates, heard):
+		return step{kind: stepTransfer}
+	case slices.ContainsFunc(candidates, cutOff):
+		return step{kind: stepDetour}
 	}
 	return step{}
 }
 
 // detour hands over to a voter that serves no client either. The caller has started r.handingOver.
-func (r *leaderTerm) detour(ctx context.Context, to string) {
-	g := r.g
-	if time.Since(r.lastDetour) < g.opt.NodeTimeout {
+func (r *leaderTerm) detour(ctx context.Context) {
+	g, began := r.g, time.Now()
+	if began.Sub(r.lastDetour) < g.opt.NodeTimeout {
 		return
 	}
-	r.lastDetour = time.Now()
-	g.log.Info("this node has left its group, and hears no member: handing over", "to", to)
-	if err := g.replica.Transfer(ctx, to); err != nil && !errors.Is(err, replica.ErrNotCaughtUp) {
-		g.log.Warn("handing over failed", "to", to, "error", err)
+	err := g.transfer(ctx, causeAnyone, g.replica.Configuration().VoterIDs())
+	if !errors.Is(err, errNoSuccessor) {
+		r.lastDetour = began
+		g.log.Info("this node has left its group, and hears no member: tried another voter",
+			"error", err)
 	}
 }

@@ -65,7 +65,7 @@ func (g *Group) OnlyCopy(ctx context.Context) bool {
 	if !ok || !g.MayHaveKeys() {
 		return false
 	}
-	return !slices.ContainsFunc(g.successors(w.data), func(id string) bool {
+	return !slices.ContainsFunc(without(w.data, g.opt.ServerID), func(id string) bool {
 		return g.askReady(ctx, id).ready
 	})
 }

@@ -33,7 +33,7 @@ func (g *Group) handlers() map[string]bus.Handler {
 		exportMethod:  g.serveExport,
 		prepareMethod: g.servePrepare,
 		canCopyMethod: g.serveCanCopy,
-		stallsMethod:  g.serveStalls,
+		commitsMethod: g.serveCommits,
 		KeysMethod:    g.serveKeys,
 
 		installsMethod: g.serveInstalls,

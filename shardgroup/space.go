@@ -2,6 +2,7 @@ package shardgroup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -438,7 +439,7 @@ func (g *Group) serveFull(_ context.Context, from bus.Identity, body []byte) ([]
 
 // space hands over to a member whose disk has room. It first waits until this leader's disk has
 // been full for fullMemory: by then every other member with a full disk has reported it.
-func (r *leaderTerm) space(ctx context.Context) {
+func (r *leaderTerm) space(ctx context.Context, data []string) {
 	g, now := r.g, time.Now()
 	if !g.DiskIsFull() {
 		r.fullSince = time.Time{}
@@ -453,30 +454,18 @@ func (r *leaderTerm) space(ctx context.Context) {
 	r.fullSince = now // wait as long again before the next attempt
 	r.wg.Go(func() {
 		defer r.handingOver.finish()
-		data := g.successorsWithRoom()
-		if g.bestSuccessor(data).id == "" {
+		if err := g.transfer(ctx, causeFull, data); errors.Is(err, errNoSuccessor) {
 			r.noSuccessor.Do(func() { g.log.Warn("the disk is full: no other member can take over") })
-			return
 		}
-		g.transferIfReady(ctx, data, func(to string) {
-			g.log.Warn("the disk is full: handing over", "to", to)
-		})
 	})
 }
 
-// successorsWithRoom returns the data members with disk space that may take over. One has to win
-// without this member, whose disk may have no room for a vote: the group would have no leader then,
-// and serve no reads.
-func (g *Group) successorsWithRoom() []string {
-	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
-	if !ok {
-		return nil
-	}
+// mayWinWithSpace reports whether another member has free space, and so has a majority without
+// this one, whose disk may have none for a vote. Otherwise the group would have no leader after a
+// transfer, and serve no reads.
+func (g *Group) mayWinWithSpace(id string) bool {
 	c := g.replica.Configuration()
 	unable := g.unableToStore(c, g.full.now(time.Now()))
 	unable[g.opt.ServerID] = true
-	if lacksMajority(c, unable) {
-		return nil
-	}
-	return slices.DeleteFunc(w.data, func(id string) bool { return unable[id] })
+	return !unable[id] && !lacksMajority(c, unable)
 }

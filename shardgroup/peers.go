@@ -1,0 +1,154 @@
+package shardgroup
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// What a member knows of the others: from Raft, and by asking them how much they have applied.
+
+const (
+	// catchUpPoll is how often a member looks whether another one has caught up.
+	catchUpPoll = 20 * time.Millisecond
+	// failedNodeTimeout is how long AwaitMembers waits for the answer of a node that is marked as
+	// failed. It is much less than the time between two nodes' restarts.
+	failedNodeTimeout = 100 * time.Millisecond
+)
+
+// without returns a copy of servers that lacks one of them.
+func without(servers []string, id string) []string {
+	return slices.DeleteFunc(slices.Clone(servers), func(other string) bool { return other == id })
+}
+
+// awaitOthers waits until the others are a majority that has the log, so that their group takes
+// writes without this member. It does not wait for nodes that do not answer.
+func (g *Group) awaitOthers(ctx context.Context) {
+	for {
+		enough, waits := g.others(ctx)
+		if enough || !waits || !g.pause(ctx, catchUpPoll) {
+			return
+		}
+	}
+}
+
+// others reports whether the other voters that have the log are a majority, and if not, whether
+// one that is behind answers.
+func (g *Group) others(ctx context.Context) (enough, waits bool) {
+	g.replica.FeedWitnesses()
+	voters, have := g.replica.Configuration().Voters(), 0
+	states := g.peersNow()
+	var behind []string
+	for _, p := range g.replica.Progress() {
+		switch s := states[p.ID]; {
+		case !p.Voter:
+		case s.within(inFlightEntries):
+			have++
+		default:
+			behind = append(behind, p.ID)
+		}
+	}
+	if 2*have > voters {
+		return true, false
+	}
+	for _, id := range behind {
+		if g.askReady(ctx, id).answers {
+			return false, true
+		}
+	}
+	return false, false
+}
+
+// AwaitMembers waits until the other data members have loaded and applied their state, since this
+// member is about to be away for as long as that takes. It does not wait for members whose nodes do
+// not answer. It reports whether it had to wait.
+func (g *Group) AwaitMembers(ctx context.Context) (waited bool) {
+	away := func(id string) bool { return id != g.opt.ServerID && g.askCatchesUp(ctx, id) }
+	for slices.ContainsFunc(g.dataMembers(), away) && g.pause(ctx, dutyInterval) {
+		waited = true
+	}
+	return waited
+}
+
+// askCatchesUp reports whether a member answers, and is not ready. A node that is marked as failed
+// gets little time: while this member waits, one that was ready may begin its own restart.
+func (g *Group) askCatchesUp(ctx context.Context, id string) bool {
+	if n := g.dep.Topology.Map().ByServerID(id); n != nil && n.Failed {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, failedNodeTimeout)
+		defer cancel()
+	}
+	return g.askReady(ctx, id).catchesUp()
+}
+
+// readiness is what a member has said of its applying.
+type readiness struct {
+	answers bool // its node replied, even if it has not started the member yet
+	replays bool // it has refused, as it does while it applies its log after a start
+	ready   bool // few entries are left
+	applied uint64
+}
+
+func (r readiness) catchesUp() bool { return r.answers && !r.ready }
+
+// askReady asks whether a member is ready to lead, which only a voter can be.
+func (g *Group) askReady(ctx context.Context, id string) readiness {
+	r := g.askApplied(ctx, id, unlessReplaying)
+	server, _ := g.replica.Configuration().Find(id)
+	r.ready = r.ready && server.Voter
+	return r
+}
+
+// askApplied asks a member how much it has applied. body is for serveApplied.
+func (g *Group) askApplied(ctx context.Context, id, body string) readiness {
+	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
+	defer cancel()
+	due := g.replica.LastIndex()
+	if g.peersNow()[id].recentlyCaughtUp {
+		due = g.replica.Matched(id) // the rest is on its way
+	}
+	applied, err := g.appliedBy(ctx, id, body)
+	if err == nil {
+		return readiness{answers: true, ready: applied+caughtUpEntries >= due, applied: applied}
+	}
+	var refusal *bus.RemoteError
+	unopened := errors.Is(err, bus.ErrNoMethod)
+	replays := !unopened && errors.As(err, &refusal)
+	return readiness{answers: unopened || replays, replays: replays}
+}
+
+// pause waits; false means that ctx or the group ended first.
+func (g *Group) pause(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+	case <-g.stop:
+	}
+	return false
+}
+
+// dataMembers lists the data members of Raft's configuration.
+func (g *Group) dataMembers() (ids []string) {
+	for _, s := range g.replica.Configuration().Servers {
+		if !slotmap.IsWitnessID(s.ID) {
+			ids = append(ids, s.ID)
+		}
+	}
+	return ids
+}
+
+// peersNow returns the state of the other members, for callers that do not need peerState.dead:
+// that is always false.
+func (g *Group) peersNow() map[string]peerState { return g.peerStates(nil) }
+
+func (g *Group) peerStates(since map[string]time.Time) map[string]peerState {
+	last := g.replica.LastIndex()
+	return peerStates(g.replica.Progress(), last, since, time.Now(), g.opt.NodeTimeout)
+}
