@@ -205,8 +205,7 @@ func (d *draft) leaveGroup(n *Node) {
 }
 
 // keepLastMembers cancels the FORGET of a group's members if all of them are leaving although the
-// group owns slots or is about to. SetLeaving refuses to bring that about, but Leave and a rebuild
-// can.
+// group owns slots or is about to. SetLeaving refuses to bring that about, but Leave can.
 func (d *draft) keepLastMembers(g *Group) {
 	if d.ownsOrAwaits(g.ID) && d.Staying(g.ID, "") == 0 {
 		d.keepAll(g)

@@ -15,8 +15,8 @@
 //   - Version, Epoch, Fence and Level never decrease; no two groups have the same nonzero config
 //     epoch;
 //   - a slot's owner changes only when an unassigned slot is assigned (AssignSlots, AddNode), a
-//     hand-over finishes, or the slot becomes unassigned; after a rebuild of the metadata group
-//     also by a group's claim (legacy.go);
+//     hand-over finishes, or the slot becomes unassigned; or by a recovery (recovered.go) or a
+//     claim of release 0.2.0 (legacy.go);
 //   - there are no users, or the default one is among them;
 //   - a change that is applied again has no further effect. It is no error either, unless its
 //     constructor says so (DropLibrary).

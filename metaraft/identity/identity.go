@@ -151,7 +151,7 @@ func (i *Identity) Move(cluster, key string, m json.RawMessage) error {
 			r.Replaces, r.LostToo, r.provisional, r.Seal = "", nil, false, nil
 		}
 		r.Cluster, r.Key, r.OpenJoin, r.Map = cluster, key, OpenJoin{}, m
-		if r.Replaces != "" { // a rebuilt metadata group may not have heard of the new name
+		if r.Replaces != "" { // a recovered cluster may not have heard of the new name
 			r.Replaces, r.LostToo = "", AppendBounded(r.LostToo, r.Replaces)
 		}
 	})

@@ -221,7 +221,7 @@ func (r *reader) newestMap(dirs []*persistence.Stopped) (*slotmap.Map, error) {
 	return newest.Map, nil
 }
 
-// mapOf returns a node's map. A crash in a join or a rebuild leaves it two: the one of the larger
+// mapOf returns a node's map. A crash in a join or a recovery leaves it two: the one of the larger
 // cluster, or else the later one, counts.
 func (r *reader) mapOf(d *persistence.Stopped) (best storedMap, err error) {
 	names, err := d.GroupNames()

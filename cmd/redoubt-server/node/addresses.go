@@ -358,7 +358,7 @@ func (v *addresses) tellPeers(more ...string) (answered []string) {
 }
 
 // tellPeersWhile runs load, and meanwhile calls the peers whenever no metadata leader is known. One
-// that has missed this node's join would otherwise accept a rebuild and a TAKEOVER without it.
+// that has missed this node's join would otherwise be recovered without it.
 func (v *addresses) tellPeersWhile(load func()) {
 	loading, stop := context.WithCancel(v.ctx)
 	defer stop()

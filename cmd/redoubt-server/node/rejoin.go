@@ -143,7 +143,7 @@ func (ms *membership) endIfSuccessorRuns(n *slotmap.Node) {
 
 // askForAll sends a rejoinRequest for each incarnation by which the cluster may know this node,
 // until one matches. If the disk was lost again before an answer came, it is unknown which earlier
-// request took effect; and a rebuilt metadata group may have missed the latest one.
+// request took effect; and a recovery may have missed the latest one.
 func (ms *membership) askForAll(addr string, me *identity.Record) (m *slotmap.Map, err error) {
 	r := rejoinRequest{Node: me.Node, Incarnation: me.Incarnation}
 	for _, r.Old = range append([]string{me.Replaces}, me.LostToo...) {
