@@ -24,6 +24,7 @@ import (
 //	    spare.tmp             holds space for WriteFile, see space.go
 //	    NAME                  files of WriteFile
 //	    groups/NAME/          one directory a group, see group.go
+//	    set-aside/NAME@TIME/  groups that may be last copies, see set_aside.go
 type Dir struct {
 	config  string // path of the configuration file
 	data    string // path of the data directory
@@ -82,6 +83,7 @@ func (d *Dir) start() error {
 	}
 	d.lock = lock
 	d.sweepSnapshots()
+	_ = disk.MakeDir(filepath.Join(d.data, SetAsideName)) // SetAsideGroup tries again
 	return nil
 }
 
@@ -181,7 +183,8 @@ func (d *Dir) file(name string) (string, error) {
 	if err := disk.CheckName(name); err != nil {
 		return "", err
 	}
-	if name == lockName || name == groupsName || strings.HasSuffix(name, disk.TempSuffix) {
+	if name == lockName || name == groupsName || name == SetAsideName ||
+		strings.HasSuffix(name, disk.TempSuffix) {
 		return "", fmt.Errorf("%q: %w", name, ErrBadName)
 	}
 	return filepath.Join(d.data, name), d.check()
@@ -288,19 +291,26 @@ func (d *Dir) closeGroup(name string, g *groupFiles) (err error) {
 
 // RemoveGroup deletes a group that is not open.
 func (d *Dir) RemoveGroup(name string) error {
+	return d.withClosedGroup("remove", name, disk.RemoveDir)
+}
+
+// withClosedGroup calls do with the path of a group, which is not open and cannot be opened
+// meanwhile. verb names the operation in errors.
+func (d *Dir) withClosedGroup(verb, name string, do func(path string) error) error {
 	if err := disk.CheckName(name); err != nil {
 		return err
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	switch {
-	case d.closed:
+	if d.closed {
 		return ErrClosed
-	case d.inUse(name):
-		return fmt.Errorf("remove group %s: %w", name, ErrGroupOpen)
 	}
-	if err := disk.RemoveDir(d.group(name)); err != nil {
-		return fmt.Errorf("remove group %s: %w", name, err)
+	err := ErrGroupOpen
+	if !d.inUse(name) {
+		err = do(d.group(name))
+	}
+	if err != nil {
+		return fmt.Errorf("%s group %s: %w", verb, name, err)
 	}
 	return nil
 }

@@ -11,19 +11,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Stopped is the data directory of a node that does not run, of any format. It is only read: a
-// group is opened as a copy, since opening repairs what a crash has left.
+// Stopped is the data directory of a node that does not run, of any format, or one group that a
+// node has set aside. It is only read: a group is opened as a copy, since opening repairs what a
+// crash has left.
 type Stopped struct {
-	path string
-	lock *os.File // nil: the directory is a copy without the file
+	path  string
+	lock  *os.File // nil: the directory is a copy without the file, or was set aside
+	aside string   // the former name of the group at path; "": path is a data directory
 }
 
 // FindStopped returns the data directories at a path: the path itself, or those up to two levels
-// below it.
+// below it. It returns groups that were set aside only if the path is one, or their directory.
 func FindStopped(path string) (found []string, err error) {
 	if _, err := os.ReadDir(path); err != nil {
 		return nil, err
 	}
+	if _, ok := formerName(path); ok {
+		return []string{path}, nil
+	}
+	found = setAsideIn(path)
 	for _, pattern := range []string{".", "*.data", "*/*.data"} {
 		matches, err := fs.Glob(os.DirFS(path), filepath.Join(pattern, groupsName))
 		if err != nil {
@@ -37,13 +43,16 @@ func FindStopped(path string) (found []string, err error) {
 }
 
 // OpenStopped opens a data directory, and keeps its node from starting until Close. It returns
-// ErrLocked if the node runs.
+// ErrLocked if the node runs. A group that was set aside needs no lock: its node never touches it.
 func OpenStopped(path string) (*Stopped, error) {
+	if name, ok := formerName(path); ok {
+		return &Stopped{path: path, aside: name}, nil
+	}
 	lock, err := openLocked(filepath.Join(path, lockName), os.O_RDONLY, unix.LOCK_SH)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	return &Stopped{path, lock}, nil
+	return &Stopped{path: path, lock: lock}, nil
 }
 
 // Close lets the node start again.
@@ -62,8 +71,21 @@ func (s *Stopped) ReadFile(name string) ([]byte, error) {
 	return os.ReadFile(filepath.Join(s.path, name))
 }
 
+// IsSetAside reports whether this is a group that was set aside, and no data directory.
+func (s *Stopped) IsSetAside() bool { return s.aside != "" }
+
+// HasSetAside reports whether the data directory has groups that were set aside.
+func (s *Stopped) HasSetAside() bool {
+	return len(setAsideIn(filepath.Join(s.path, SetAsideName))) > 0
+}
+
 // GroupNames lists the groups, sorted.
-func (s *Stopped) GroupNames() ([]string, error) { return groupNames(s.path) }
+func (s *Stopped) GroupNames() ([]string, error) {
+	if s.IsSetAside() {
+		return []string{s.aside}, nil
+	}
+	return groupNames(s.path)
+}
 
 // GroupCopy is an open copy of a group's store. Its Close removes it.
 type GroupCopy struct {
@@ -78,6 +100,9 @@ func (s *Stopped) OpenCopy(name, scratch string) (c GroupCopy, err error) {
 		return c, err
 	}
 	original := filepath.Join(s.path, groupsName, name)
+	if s.IsSetAside() {
+		original = s.path
+	}
 	g, err := openCopy(original, path, &c.Format1)
 	if corrupt, ok := errors.AsType[*CorruptError](err); ok { // its advice is for a node
 		file, _ := filepath.Rel(path, corrupt.Path)

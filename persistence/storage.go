@@ -30,6 +30,11 @@ type Storage interface {
 	RemoveGroup(name string) error
 	GroupNames() ([]string, error)
 
+	// SetAsideGroup takes a group out of use as RemoveGroup does, but keeps its files for the
+	// operator. SetAsideSize tells how much is kept so.
+	SetAsideGroup(name string) error
+	SetAsideSize() (groups int, bytes int64)
+
 	// Close closes the groups that are still open and unlocks the directory.
 	Close() error
 }

@@ -28,6 +28,7 @@ type Memory struct {
 	config     []byte // nil: there is none
 	files      map[string][]byte
 	groups     map[string]*memoryGroup
+	setAside   []*memoryGroup // oldest first
 	unfinished []*unfinished
 	rng        *rand.Rand
 	trusting   bool // see TrustLeftovers
@@ -93,13 +94,19 @@ func (m *Memory) Copy() *Memory {
 	c := New()
 	c.config, c.files = slices.Clone(m.config), maps.Clone(m.files)
 	for name, g := range m.groups {
-		c.groups[name] = &memoryGroup{
-			name: name, first: g.first, entries: slices.Clone(g.entries), stable: maps.Clone(g.stable),
-			snapshots: slices.Clone(g.snapshots), marks: slices.Clone(g.marks),
-			synced: slices.Clone(g.synced), damaged: g.damaged, torn: g.torn,
-		}
+		c.groups[name] = g.clone(name)
 	}
+	c.setAside = slices.Clone(m.setAside)
 	return c
+}
+
+// clone returns a closed copy of a group, under a name.
+func (g *memoryGroup) clone(name string) *memoryGroup {
+	return &memoryGroup{
+		name: name, first: g.first, entries: slices.Clone(g.entries), stable: maps.Clone(g.stable),
+		snapshots: slices.Clone(g.snapshots), marks: slices.Clone(g.marks),
+		synced: slices.Clone(g.synced), damaged: g.damaged, torn: g.torn,
+	}
 }
 
 // Close closes all groups.
@@ -267,20 +274,66 @@ func (m *Memory) begin(name string, o persistence.GroupOptions) (*memorySession,
 }
 
 // RemoveGroup deletes a group.
-func (m *Memory) RemoveGroup(name string) error {
+func (m *Memory) RemoveGroup(name string) error { return m.remove(name, false) }
+
+// SetAsideGroup takes a group out of use, and keeps it for SetAside.
+func (m *Memory) SetAsideGroup(name string) error { return m.remove(name, true) }
+
+func (m *Memory) remove(name string, keep bool) error {
 	if err := disk.CheckName(name); err != nil {
 		return err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.down {
+	switch g := m.groups[name]; {
+	case m.down:
 		return persistence.ErrClosed
-	}
-	if g := m.groups[name]; g != nil && g.session != nil {
+	case g != nil && g.session != nil:
 		return fmt.Errorf("remove group %s: %w", name, persistence.ErrGroupOpen)
+	case g != nil && keep:
+		m.setAside = append(m.setAside, g)
 	}
 	delete(m.groups, name)
 	return nil
+}
+
+// SetAsideSize counts the groups that are set aside, and the bytes of their entries and snapshots.
+func (m *Memory) SetAsideSize() (groups int, bytes int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, g := range m.setAside {
+		for _, e := range g.entries {
+			bytes += int64(len(e.Data))
+		}
+		for _, s := range g.snapshots {
+			bytes += int64(len(s.data))
+		}
+	}
+	return len(m.setAside), bytes
+}
+
+// SetAsideNames returns the names that the groups had which are set aside, oldest first. It also
+// works after a crash.
+func (m *Memory) SetAsideNames() (names []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, g := range m.setAside {
+		names = append(names, g.name)
+	}
+	return names
+}
+
+// SetAside returns a disk with copies of the groups that are set aside. Each is named NAME.I, where
+// I is its index in SetAsideNames.
+func (m *Memory) SetAside() *Memory {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	c := New()
+	for i, g := range m.setAside {
+		name := fmt.Sprintf("%s.%d", g.name, i)
+		c.groups[name] = g.clone(name)
+	}
+	return c
 }
 
 // GroupNames lists the groups.
