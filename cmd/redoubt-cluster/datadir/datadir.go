@@ -9,7 +9,8 @@
 //  3. The groups' gates and the map decide from which file each slot is taken (slots.go).
 //
 // Unless the operator asks for a salvage, Read fails where acknowledged writes may be missing: a
-// second import could not mend what a first one has loaded stale.
+// second import could not mend what a first one has loaded stale. That includes all stores that
+// nodes have set aside (set_aside.go).
 //
 // A log is applied to its end. An entry there may never have been committed; its client got no
 // answer, so both outcomes are right.
@@ -62,9 +63,10 @@ type Group struct {
 // reader is one call of Read.
 type reader struct {
 	Options
-	ctx   context.Context
-	m     *slotmap.Map // nil: no directory has one
-	notes []string
+	ctx      context.Context
+	m        *slotmap.Map // nil: no directory has one
+	setAside bool         // the directories are stores that were set aside
+	notes    []string
 }
 
 // Read reads all data directories at the paths: see persistence.FindStopped.
@@ -77,6 +79,9 @@ func Read(ctx context.Context, paths []string, o Options) (*Cluster, error) {
 		return nil, err
 	}
 	r := &reader{Options: o, ctx: ctx}
+	if r.setAside, err = r.checkSetAside(dirs); err != nil {
+		return nil, err
+	}
 	if r.m, err = r.newestMap(dirs); err != nil {
 		return nil, err
 	}
@@ -113,8 +118,8 @@ func openAll(paths []string) (dirs []*persistence.Stopped, err error) {
 			return dirs, err
 		}
 		if len(found) == 0 {
-			return dirs, fmt.Errorf("%s has no data directory of a Redoubt node, such as nodes.data; "+
-				"of a redis-server, name the RDB file", path)
+			return dirs, fmt.Errorf("%s has no data directory of a Redoubt node, such as nodes.data, "+
+				"and no store that was set aside; of a redis-server, name the RDB file", path)
 		}
 		for _, data := range found {
 			info, err := os.Stat(data)

@@ -2,13 +2,18 @@ package datadir
 
 import (
 	"bytes"
+	"errors"
+	"log/slog"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/jepsen/formats"
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -75,4 +80,88 @@ func TestFormat1Revisions(t *testing.T) {
 			t.Errorf("%s: revisions %d and %d, want %d and %d", step.line, a, b, step.a, step.b)
 		}
 	}
+}
+
+// dataStore returns the directory of a node's only data store.
+func dataStore(t *testing.T, dir string) string {
+	t.Helper()
+	stores, _ := filepath.Glob(filepath.Join(dir, "nodes.data/groups/group-*"))
+	if len(stores) != 1 {
+		t.Fatalf("%s has the stores %q", dir, stores)
+	}
+	return stores[0]
+}
+
+// withStorage calls do with the storage of a node that does not run.
+func withStorage(t *testing.T, dir string, do func(*persistence.Dir) error) {
+	t.Helper()
+	d, err := persistence.OpenDir(dir, "nodes.conf", slog.New(slog.DiscardHandler))
+	if err == nil {
+		err = errors.Join(do(d), d.Close())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// read is Read, and wants an error with that text, or none for "".
+func read(t *testing.T, want string, o Options, paths ...string) *Cluster {
+	t.Helper()
+	o.Scratch = t.TempDir()
+	c, err := Read(t.Context(), paths, o)
+	if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		t.Fatalf("got %v, want %q", err, want)
+	}
+	return c
+}
+
+// A voter whose log is empty or torn may have acknowledged writes that only the missing one has.
+func TestVotersThatProveNothing(t *testing.T) {
+	const gap = "2 of their 3 voters"
+	dirs := formats.Unpack(t, "format2/skipped")
+	read(t, "", Options{}, dirs[:2]...)
+	for _, dir := range dirs[1:] {
+		if err := os.WriteFile(filepath.Join(dataStore(t, dir), "torn"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	read(t, gap, Options{}, dirs[:2]...)
+	read(t, "", Options{}, dirs...)
+
+	dirs = formats.Unpack(t, "format2/skipped")
+	name := filepath.Base(dataStore(t, dirs[1]))
+	withStorage(t, dirs[1], func(d *persistence.Dir) error {
+		removed := d.RemoveGroup(name)
+		_, err := d.OpenGroup(name, persistence.GroupOptions{})
+		return errors.Join(removed, err)
+	})
+	read(t, gap, Options{}, dirs[:2]...)
+}
+
+// The lost master of format2/takeover has the older generation, with a longer log.
+func TestSetAsideIsReadOnlyIfNamed(t *testing.T) {
+	setAside := func(dir string) string {
+		name := filepath.Base(dataStore(t, dir))
+		withStorage(t, dir, func(d *persistence.Dir) error { return d.SetAsideGroup(name) })
+		return filepath.Join(dir, "nodes.data", persistence.SetAsideName)
+	}
+	dirs := formats.Unpack(t, "format2/takeover")
+	aside := setAside(dirs[0])
+	c := read(t, "", Options{}, dirs...)
+	if !slices.Contains(c.Notes, aside+" is left out: name it to import it") {
+		t.Errorf("the notes are %q", c.Notes)
+	}
+	for _, g := range c.Groups {
+		if strings.HasPrefix(g.Source, dirs[0]) {
+			t.Errorf("slots %v are taken from %s", g.Slots, g.Source)
+		}
+	}
+	read(t, "may be older", Options{Salvage: true}, append(dirs, aside)...)
+	read(t, "was set aside", Options{}, aside)
+	c = read(t, "", Options{Salvage: true}, aside)
+	if len(c.Groups) != 1 || !strings.HasPrefix(c.Groups[0].Source, aside) {
+		t.Errorf("the groups are %v", c.Groups)
+	}
+	another := setAside(formats.Unpack(t, "format2/bolt")[0])
+	read(t, "name one of them", Options{Salvage: true}, aside, another)
 }

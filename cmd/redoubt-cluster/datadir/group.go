@@ -60,6 +60,9 @@ func (r *reader) readGroup(id slotmap.GroupID, stores []storeAt) (*replayed, err
 	if r.isOutdated(base, members) {
 		gap = base.path() + " is from before a TAKEOVER, and no directory has later keys"
 	}
+	if r.setAside {
+		gap = base.dir.Path() + " was set aside, and its group may have gone on"
+	}
 	machine, err := r.replay(base, r.skipped(base, peers))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", base.path(), err)
@@ -122,7 +125,8 @@ func (r *reader) isOutdated(base *member, members []*member) bool {
 }
 
 // completeLog gives the base's log the end of the best one. That has every acknowledged write
-// unless the voters without a store here are a majority. If it may not, gap says why.
+// if the logs of all voters are here, or else if those that are missing, empty or torn are no
+// majority: the members elect by the same rule (replica/torn.go). If it may not, gap says why.
 func completeLog(base *member, peers []*member) (gap string, err error) {
 	err = replica.Continue(base.GroupStore, peers[0].GroupStore)
 	if errors.Is(err, replica.ErrCompacted) {
@@ -133,11 +137,15 @@ func completeLog(base *member, peers []*member) (gap string, err error) {
 		return "", err
 	}
 	config, err := replica.ConfigurationOf(base.GroupStore)
-	absent := slices.DeleteFunc(config.VoterIDs(), func(id string) bool {
-		return slices.ContainsFunc(peers, func(m *member) bool { return m.serverID() == id })
-	})
-	if voters := config.Voters(); len(absent) > voters/2 {
-		gap = fmt.Sprintf("the directories of %d of their %d voters are not there", len(absent), voters)
+	lacking := func(counts func(*member) bool) int {
+		return len(slices.DeleteFunc(config.VoterIDs(), func(id string) bool {
+			return slices.ContainsFunc(peers, func(m *member) bool { return m.serverID() == id && counts(m) })
+		}))
+	}
+	absent := lacking(func(m *member) bool { return m.last.Index > 0 })
+	unsure := lacking(func(m *member) bool { return m.last.Index > 0 && !m.Torn })
+	if voters := config.Voters(); absent > 0 && unsure > voters/2 {
+		gap = fmt.Sprintf("the logs of %d of their %d voters are not there, empty or torn", unsure, voters)
 	}
 	return gap, err
 }

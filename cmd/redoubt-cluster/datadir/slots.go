@@ -55,7 +55,14 @@ func (r *reader) settle(groups []*replayed) (taken []Group, err error) {
 	}
 	slots := map[*replayed][]uint16{}
 	for slot := range slotmap.SlotsOf(wanted) {
-		if g, missing := holder(r.m, groups, slot); g != nil || missing {
+		g, missing := holder(r.m, groups, slot)
+		if r.setAside {
+			missing = false
+			if g, err = r.setAsideHolder(groups, slot); err != nil {
+				return nil, err
+			}
+		}
+		if g != nil || missing {
 			slots[g] = append(slots[g], slot)
 		}
 	}
