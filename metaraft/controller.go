@@ -55,7 +55,6 @@ func (m *Member) supervise() {
 
 // startController starts a controller; the function it returns stops it and waits.
 func (m *Member) startController(term uint64) (stop func()) {
-	m.ledIn.Store(term)
 	ctx, cancel := context.WithCancel(m.ctx)
 	c := &controller{m: m, since: map[string]time.Time{}, reachability: newReachability()}
 	done := make(chan struct{})
@@ -225,14 +224,12 @@ func (c *controller) act(ctx context.Context, a Action) error {
 		_, err := c.m.proposeAtLevel(ctx, a.Change)
 		return err
 	case ActLearn:
-		c.m.addedIn.Store(a.Server, r.Term())
 		return r.AddLearner(a.Server)
 	case ActPromote:
 		return r.Promote(ctx, a.Server)
 	case ActDemote:
 		return r.Demote(ctx, a.Server)
 	case ActRemove:
-		c.m.addedIn.Delete(a.Server)
 		return r.Remove(ctx, a.Server)
 	case ActTransfer:
 		return r.Transfer(ctx, a.Server)
@@ -305,21 +302,4 @@ func sameMembership(a, b *slotmap.Map) bool {
 			return x.ID == y.ID && x.Generation == y.Generation && x.Term == y.Term &&
 				x.Witness == y.Witness && slices.Equal(x.Former, y.Former)
 		})
-}
-
-// HasNoEntry reports whether this member leads, and knows that a server has confirmed no entry. It
-// cannot know that of one that was added in an earlier term.
-func (m *Member) HasNoEntry(server string) bool {
-	term, leads := m.replica.LeadingTerm()
-	_, listed := m.replica.Configuration().Find(server)
-	added, _ := m.addedIn.Load(server)
-	return leads && (!listed || added == term) && m.replica.Matched(server) == 0
-}
-
-// AwaitsThirdVoter reports whether this member has given a third vote as the leader, and does not
-// know that entry to be committed. It may have reached nobody.
-func (m *Member) AwaitsThirdVoter() bool {
-	c := m.replica.CommittedConfiguration()
-	return c != nil && c.Voters() == 2 && m.replica.Configuration().Voters() > 2 &&
-		m.replica.Last().Term == m.ledIn.Load()
 }

@@ -108,8 +108,6 @@ type Member struct {
 	group   uint64        // slotmap.Map.MetaGroup
 	run     string        // random; tells this member's tickets from those before a restart
 	seq     atomic.Uint64 // of the latest ticket
-	addedIn sync.Map      // by server id, the term in which this member made it a learner
-	ledIn   atomic.Uint64 // the latest term in which this member has led
 	shown   atomic.Pointer[slotmap.Map]
 	changed broadcast // fires when shown changes
 	applied broadcast // an entry was applied

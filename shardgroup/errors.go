@@ -23,8 +23,6 @@ var (
 	// ErrDismissed is returned for a request with scripts whose client is being closed
 	// (fsm.Request.Dismissed), and for a blocking command whose client has gone (refuseGone).
 	ErrDismissed = notRun("the client is being closed")
-	// ErrSlotsNotEmpty is returned by GiveUp while slots of the group have keys.
-	ErrSlotsNotEmpty = notRun("slots of the group have keys")
 	// ErrNoQuorum is returned by reads when leadership could not be proved, and for a request that
 	// timed out before it was proposed.
 	ErrNoQuorum = notRun("leadership could not be confirmed")

@@ -32,16 +32,13 @@ import (
 // are stale: they are deleted, and only then does the gate open.
 //
 // A map that release 0.2.0 has rebuilt may not know of some steps: see missed_steps.go.
-//
-// A node that is reset gives up all slots of its group on its own (reset.go): it may not reach the
-// metadata group.
 
 // gatesPlan is what a leader does about its slots.
 type gatesPlan struct {
 	changes     []fsm.GateChange // for the group's own log
 	conditional uint64           // epoch of the changes with IfEmpty; 0: there are none
 	released    []handover       // released in this log: the map may finish these hand-overs
-	givenUp     []slotmap.Range  // shut by GiveUp: the map has to unassign them
+	givenUp     []slotmap.Range  // shut in the log alone: the map has to unassign them
 	busy        pageSet          // the pages with a slot for which something is due
 }
 
@@ -140,8 +137,8 @@ func (p *gatesPlan) slot(m *slotmap.Map, id slotmap.GroupID, machine gateView, s
 		// Step 4; also for a newly assigned slot, or one whose hand-over was cancelled.
 		p.change(slot, fsm.GateChange{Gate: fsm.GateOwned, Epoch: epoch})
 	case mine && shut && epoch == at:
-		// Shut with the epoch of its assignment: the group has given the slot up (reset.go). The map
-		// refuses to take it back during a migration.
+		// Shut with the epoch of its assignment: a RESET of release 0.2.0 has given the slot up.
+		// The map refuses to take it back during a migration.
 		p.busy[slotmap.PageOf(slot)] = true
 		if m.MigrationOf(slot) == nil {
 			p.givenUp = appendSlot(p.givenUp, slot)
@@ -254,7 +251,7 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) {
 	g, machine := r.g, r.g.Machine()
 	seen := seeGates(m, machine)
 	pages, some := seen.changed(&r.quiet)
-	if !some || g.gaveUp.Load() {
+	if !some {
 		return
 	}
 	plan := planGates(m, g.opt.ID, machine, &pages)

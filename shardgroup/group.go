@@ -101,8 +101,6 @@ type Group struct {
 	waits     chan struct{} // wakes expire; capacity 1
 	waited    chan struct{} // a client has begun to wait for a key; capacity 1
 	transfers chan transferRequest
-	giveUps   chan chan error
-	gaveUp    atomic.Bool // see giveUp, which sets it while it holds arrivals.settle
 	full      fullMembers
 	diskCheck diskCheck
 	syncedAt  atomic.Pointer[time.Time] // when durableIndex last synced the log
@@ -166,10 +164,9 @@ func Open(d Deps, o Options) (*Group, error) {
 		waits:     make(chan struct{}, 1),
 		waited:    make(chan struct{}, 1),
 		transfers: make(chan transferRequest),
-		giveUps:   make(chan chan error),
 		stateLock: make(stateLock, 1),
 		preparing: make(chan struct{}, 1),
-		arrivals:  arrivals{settle: make(chan struct{}, 1), turn: make(chan struct{}, 1)},
+		arrivals:  arrivals{turn: make(chan struct{}, 1)},
 		stop:      make(chan struct{}),
 	}
 	if o.Witness {

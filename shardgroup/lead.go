@@ -92,8 +92,6 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 			return c
 		case t := <-g.transfers:
 			t.done <- g.replica.TransferAfter(t.ctx, t.to.id, t.to.due)
-		case done := <-g.giveUps:
-			done <- g.giveUp(ctx)
 		case <-changed:
 			r.duties(ctx)
 		case <-g.waited: // only ever shortens the timer, or new waiters could starve the duties

@@ -140,7 +140,9 @@ func TestFailingChangeHoldsUpNoOtherDuty(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		g.hangs.Store(new(slotmap.KindBeginHandoff))
 		former := g.leader()
-		if err := former.GiveUp(t.Context()); err != nil {
+		// The map has to unassign a slot that is shut with the epoch of its assignment.
+		shut := []fsm.GateChange{{Epoch: g.Map().SlotEpoch(0)}}
+		if err := former.proposeGates(t.Context(), shut); err != nil {
 			t.Fatal(err)
 		}
 		if err := former.Transfer(t.Context()); err != nil {

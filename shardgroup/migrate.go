@@ -115,12 +115,6 @@ type arrivals struct {
 	turn chan struct{} // held during arrival.stage; capacity 1
 	mu   sync.Mutex    // guards all
 	all  map[string]*arrival
-
-	// settle is a lock that makes arrival.complete and Group.giveUp exclude each other: a group
-	// that has given up its slots must not get keys afterwards. It is a channel because it stays
-	// locked while an entry commits, and waiting for a mutex would stop a simulation's virtual
-	// time.
-	settle chan struct{} // capacity 1
 }
 
 // arrival is one migration to this group.
@@ -594,12 +588,6 @@ func (a *arrival) piece(ctx context.Context, answer *exportAnswer) error {
 func (a *arrival) complete(
 	ctx context.Context, mig *slotmap.Migration, answer *exportAnswer,
 ) error {
-	all := &a.g.arrivals
-	all.settle <- struct{}{}
-	defer func() { <-all.settle }()
-	if a.g.gaveUp.Load() {
-		return a.fail(ctx, "the target is leaving the cluster")
-	}
 	err := a.stage(ctx, &fsm.StageChange{
 		Step: fsm.StageComplete, Copying: answer.Copying, Number: answer.Number, Keys: answer.keys,
 		Handoff: mig.Handoff, Total: *answer.Total,

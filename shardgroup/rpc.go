@@ -34,7 +34,6 @@ func (g *Group) handlers() map[string]bus.Handler {
 		prepareMethod: g.servePrepare,
 		canCopyMethod: g.serveCanCopy,
 		commitsMethod: g.serveCommits,
-		KeysMethod:    g.serveKeys,
 
 		installsMethod: g.serveInstalls,
 	}

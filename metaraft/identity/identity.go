@@ -12,6 +12,7 @@ package identity
 import (
 	"encoding/json"
 	"errors"
+	"log/slog"
 	"reflect"
 	"sync/atomic"
 
@@ -23,17 +24,20 @@ import (
 // Identity is who this node is: what the cluster config file says, and the data directory.
 type Identity struct {
 	storage persistence.Storage
+	log     *slog.Logger
 	current atomic.Pointer[Record]   // is replaced, and never changed
 	noted   atomic.Pointer[notedMap] // what identityFile has; is replaced under mu
 
-	mu       lock    // held while the config file or identityFile is written; guards what follows
-	next     *Record // the record that an unfinished reset will install
-	resetErr error   // why that reset has failed so far
+	// mu is held while the config file or identityFile is written, and guards what follows.
+	mu       lock
+	next     *Record          // the record that an unfinished reset will install
+	proofs   map[string]Proof // for the stores that it removes
+	resetErr error            // why that reset has failed so far
 }
 
 // New returns the identity that r describes. A node that starts calls Load.
 func New(s persistence.Storage, r *Record) *Identity {
-	i := &Identity{storage: s, mu: make(lock, 1)}
+	i := &Identity{storage: s, log: slog.New(slog.DiscardHandler), mu: make(lock, 1)}
 	i.current.Store(r)
 	i.noted.Store(new(notedMap))
 	return i

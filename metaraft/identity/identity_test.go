@@ -123,8 +123,8 @@ func TestDirectoryOfAnotherIncarnation(t *testing.T) {
 	for name, use := range map[string]func(*Identity) error{
 		"saving the map":   func(i *Identity) error { return i.Amend(func(*Record) {}) },
 		"opening a store":  func(i *Identity) error { return i.NoteStore("group-g", true) },
-		"removing a store": func(i *Identity) error { return i.DropStore("group-g") },
-		"being forgotten":  func(i *Identity) error { return i.BeginAnew(false, false, nil) },
+		"removing a store": func(i *Identity) error { return i.RemoveStore("group-g", Proof{}) },
+		"being forgotten":  func(i *Identity) error { return i.BeginAnew(false, false, nil, nil) },
 		"RESET":            (*Identity).CheckWritable,
 	} {
 		for _, alone := range []bool{true, false} { // only the other one is provisional
@@ -305,7 +305,7 @@ func TestDataFromBeforeAReset(t *testing.T) {
 		t.Fatal(err)
 	}
 	i := New(s, first)
-	if err := i.BeginAnew(false, true, nil); err != nil {
+	if err := i.BeginAnew(false, true, nil, nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := i.Amend(func(r *Record) { r.Map = json.RawMessage("{}") }); err != nil {
@@ -434,13 +434,13 @@ func TestResetThatIsTriedAgain(t *testing.T) {
 	s := memstore.New()
 	before := load(t, s)
 	i := New(&unsureDisk{Storage: s}, before)
-	if i.BeginAnew(false, false, nil) == nil {
+	if i.BeginAnew(false, false, nil, nil) == nil {
 		t.Fatal("written to a full disk")
 	}
 	if i.Amend(func(*Record) {}) == nil {
 		t.Error("the old name is written in the middle of a reset")
 	}
-	if i.BeginAnew(false, false, nil) == nil {
+	if i.BeginAnew(false, false, nil, nil) == nil {
 		t.Error("an identity that may not be synced is taken for written")
 	}
 	if load(t, s).ServerID() == before.ServerID() {

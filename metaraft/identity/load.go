@@ -26,6 +26,7 @@ func Load(s persistence.Storage, newest slotmap.Level, log *slog.Logger) (*Ident
 		return nil, err
 	}
 	i := New(s, r)
+	i.log = log
 	disk, err := loadDiskIdentity(s)
 	if disk != nil {
 		i.noted.Store(&disk.Map)
@@ -78,7 +79,7 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*Record, error) {
 		return r, save(s, r)
 	case r.ResetFrom != "" && r.ResetFrom == slotmap.ServerID(disk.Node, disk.Incarnation):
 		log.Info("finishing a reset that was interrupted")
-		return r.afterReset(), finishReset(s, r)
+		return r.afterReset(), finishReset(s, log, r, nil)
 	case disk.Node == r.Node && disk.Incarnation != r.Incarnation:
 		return nil, fmt.Errorf("the data directory belongs to node %s:%s, the cluster config file "+
 			"to %s: between the two this node was reset, or started without its data. "+

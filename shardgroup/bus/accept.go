@@ -116,7 +116,7 @@ func (b *Bus) acceptHandshake(
 		return nil, nil, err
 	}
 	_ = conn.SetDeadline(time.Now().Add(handshakeLimit))
-	h, err := receive(l, self, b.secret, judge, b.deps.Harmless)
+	h, err := receive(l, self, b.secret, judge, b.deps.Harmless, b.deps.HasLeft)
 	if err != nil {
 		_ = l.Close()
 		if h != nil {

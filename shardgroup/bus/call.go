@@ -127,18 +127,31 @@ func (b *Bus) CallMember(ctx context.Context, addr, name string, body []byte) ([
 // member serverID, and does not call itself harmless. It proves only the key, which unlike the
 // password cannot be guessed from the proof. After an error it is unknown who listens there.
 func (b *Bus) IsForeign(ctx context.Context, addr, serverID string) (bool, error) {
-	to, _ := splitServerID(serverID)
-	h := &preamble{flags: flagReturning, from: b.deps.Self(), to: to, channel: Channel{Kind: KindRPC}}
-	conn, err := b.dial(ctx, addr)
-	if err != nil {
-		return false, err
-	}
-	defer conn.Close()
-	_, err = b.greetWithin(ctx, conn, h)
+	err := b.probe(ctx, addr, serverID)
 	if refusal, ok := errors.AsType[*AuthError](err); ok {
 		return !refusal.Harmless, nil
 	}
 	return false, err
+}
+
+// HasLeft reports whether the node at addr lacks our cluster's key, and says that it is or was the
+// member serverID. As in IsForeign it proves nothing, and learns nothing of the password.
+func (b *Bus) HasLeft(ctx context.Context, addr, serverID string) bool {
+	refusal, ok := errors.AsType[*AuthError](b.probe(ctx, addr, serverID))
+	return ok && refusal.HasLeft
+}
+
+// probe makes a handshake with the cluster's key, and no call.
+func (b *Bus) probe(ctx context.Context, addr, serverID string) error {
+	to, _ := splitServerID(serverID)
+	h := &preamble{flags: flagReturning, from: b.deps.Self(), to: to, channel: Channel{Kind: KindRPC}}
+	conn, err := b.dial(ctx, addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	_, err = b.greetWithin(ctx, conn, h)
+	return err
 }
 
 // ConnectsToMajority reports whether new connections can be made to most of these members, as an

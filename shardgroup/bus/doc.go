@@ -18,7 +18,7 @@
 //   - Neither of two nodes uses a connection by server id until its AwaitReady has returned nil.
 //   - With a secret, be it the key or the password, nothing is answered before the caller has
 //     proved that it knows it, and nothing of the answer is believed before we have checked the
-//     callee's proof. The exception is the one bit of Deps.Harmless.
+//     callee's proof. The exceptions are the two bits of Deps.Harmless and Deps.HasLeft.
 //   - With a secret, what follows the handshake can be read and written by its two ends only
 //     (seal.go).
 //   - ErrNotSent means that the handler certainly did not run. Any other error of a call leaves

@@ -53,6 +53,7 @@ type AuthError struct {
 	Reason   string
 	Password bool // the secret in question was the password, not the cluster's key
 	Harmless bool // the peer claims, without any proof, what Deps.Harmless says
+	HasLeft  bool // the same for Deps.HasLeft
 }
 
 func (e *AuthError) Error() string { return ErrAuth.Error() + ": " + e.Reason }

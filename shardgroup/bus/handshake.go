@@ -21,6 +21,9 @@ const maxReason = 512
 // msgHarmless is the text of a verdict for a caller without the secret: see Deps.Harmless.
 const msgHarmless = "harmless"
 
+// codeLeft is the code of such a verdict if Deps.HasLeft is true. Release 0.2.0 ignores it.
+const codeLeft = "left"
+
 // Caller and callee use different labels in their proofs, so that neither proof can be replayed as
 // the other.
 const (
@@ -77,7 +80,7 @@ func greet(conn *link, h *preamble, secret string) (Identity, error) {
 		return Identity{}, authError(h, "this node has a %s and the peer has none")
 	case secret != "" && !hmac.Equal(v.mac, mac(secret, labelCallee, opening, challenge, v.signed())):
 		refusal := authError(h, "the peer has another %s than this node")
-		refusal.Harmless = v.msg == msgHarmless
+		refusal.Harmless, refusal.HasLeft = v.msg == msgHarmless, v.code == codeLeft
 		return Identity{}, refusal
 	}
 	if err := v.check(h); err != nil || secret == "" {
@@ -114,7 +117,7 @@ var errSilent = errors.New("the caller left without a word")
 // answers. The error is nil only if the connection is accepted.
 func receive(
 	conn *link, self Identity, secretOf func(access) string, judge func(*preamble) error,
-	harmless func(cluster, serverID string) bool,
+	harmless, hasLeft func(cluster, serverID string) bool,
 ) (*preamble, error) {
 	_, opening, err := readMessage(conn, msgPreamble)
 	if errors.Is(err, io.EOF) {
@@ -133,6 +136,9 @@ func receive(
 		v := &verdict{code: "auth"}
 		if harmless != nil && harmless(h.from.Cluster, h.to.ServerID()) {
 			v.msg = msgHarmless
+		}
+		if hasLeft != nil && hasLeft(h.from.Cluster, h.to.ServerID()) {
+			v.code = codeLeft
 		}
 		_ = writeMessage(conn, msgVerdict, v.encode())
 		return h, err

@@ -185,8 +185,10 @@ type Deps struct {
 	// Password what strangers prove. nil or "" means that nothing is proved.
 	Key, Password func() string
 	// Harmless reports whether it does no harm if a cluster sends the clients of one of its members
-	// to this node. It is all that a caller without the secret is told (IsForeign). nil says no.
-	Harmless func(cluster, serverID string) bool
+	// to this node. HasLeft reports whether this node is or was that member, and will never be in
+	// that cluster under this name. They are all that a caller without the secret is told (IsForeign,
+	// HasLeft). nil says no.
+	Harmless, HasLeft func(cluster, serverID string) bool
 	// Succeeds reports whether our cluster succeeds that of a caller, which then gets ErrRecovered.
 	// nil says no.
 	Succeeds func(cluster string) bool

@@ -334,7 +334,7 @@ func TestWrongTailEndsWithTheSnapshot(t *testing.T) {
 			if last := old.Last(); last != end {
 				t.Errorf("it ends at %v, its snapshot at %v", last, end)
 			}
-			if old.HasUnapplied(func([]byte) bool { return true }) {
+			if old.HasAfter(old.AppliedIndex(), func([]byte) bool { return true }) {
 				t.Error("it has entries after the snapshot")
 			}
 			vote := <-old.receive(&raft.RequestVoteRequest{

@@ -216,12 +216,6 @@ func (r *Replica) ends() (log, snapshot Entry) {
 	return end("last_log"), end("last_snapshot")
 }
 
-// HasUnapplied reports whether an entry that f accepts is in this member's log and has not reached
-// the state machine. After a start that is so until the group has a leader.
-func (r *Replica) HasUnapplied(f func(data []byte) bool) bool {
-	return r.HasAfter(r.AppliedIndex(), f)
-}
-
 // HasAfter reports whether an entry that f accepts is in this member's log after an index.
 func (r *Replica) HasAfter(index uint64, f func(data []byte) bool) bool {
 	for i := index + 1; i <= r.LastIndex(); i++ {

@@ -140,46 +140,11 @@ func (ad *admin) DelSlots(ctx context.Context, ranges []slotmap.Range) error {
 	if len(ranges) == 0 {
 		return nil
 	}
-	if ad.shard.hasMissedSteps(ctx, mine) {
-		return errMissedSteps
-	}
-	begun, err := ad.change(ctx, m.GiveBack(mine, ranges))
-	if err != nil {
+	if err := ad.membership.giveBack(ctx, m, ranges); err != nil {
 		return err
-	}
-	for s := range slotmap.SlotsOf(ranges) {
-		if owner := begun.Owner(s); owner != "" && owner != mine { // this node's map was old
-			return othersSlot(s)
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
-	defer cancel()
-	if !ad.until(ctx, func() bool { return handoversEnded(begun, ad.topology.Map(), ranges) }) {
-		return errTimedOut
-	}
-	for s := range slotmap.SlotsOf(ranges) { // some may have been in an earlier hand-over
-		if ad.topology.Map().Owner(s) == mine {
-			return errSlotsInUse
-		}
 	}
 	ad.awaitEverywhere(ctx, ad.topology.Map())
 	return nil
-}
-
-// othersSlot is the answer to DELSLOTS of a slot that this node's group does not own.
-func othersSlot(slot uint16) error {
-	return fmt.Errorf("ERR Slot %d is owned by another node: send CLUSTER DELSLOTS to it", slot)
-}
-
-// handoversEnded reports whether none of the hand-overs in the first map is still under way in the
-// second.
-func handoversEnded(begun, now *slotmap.Map, ranges []slotmap.Range) bool {
-	for s := range slotmap.SlotsOf(ranges) {
-		if h := begun.HandoffEpoch(s); h != 0 && now.HandoffEpoch(s) == h {
-			return false
-		}
-	}
-	return true
 }
 
 // FlushSlots implements CLUSTER FLUSHSLOTS.
@@ -261,9 +226,6 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	}
 	if me := m.Node(self); me != nil && isLastLiveMember(m, me) {
 		return errOthersFailed
-	}
-	if ad.groups.hasOlderCopy(target.Group) {
-		return errFormerKeys
 	}
 	if err := ad.passWitness(ctx, target.Group); err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -191,16 +192,13 @@ func lostUsers(m, next *slotmap.Map) (names []string) {
 // new incarnation and without any data. There is no way back: if the disk is full, reconcile
 // finishes the work later, and no member runs until then.
 func (gs *groups) beginAnew(hard bool) error {
+	removals := gs.checkRemovals()
 	gs.mu.lock()
 	defer gs.mu.unlock()
-	return gs.beginAnewLocked(hard)
-}
-
-func (gs *groups) beginAnewLocked(hard bool) error {
 	if gs.closing {
 		return nil
 	}
-	err := gs.wipe(hard)
+	err := gs.wipe(hard, removals)
 	if err != nil {
 		gs.failUnlessFull(err)
 	}
@@ -208,22 +206,29 @@ func (gs *groups) beginAnewLocked(hard bool) error {
 }
 
 // wipe does the work of beginAnew. The caller holds mu.
-func (gs *groups) wipe(hard bool) error {
-	for s := range gs.open {
-		gs.stopGroup(s, false) // keep the data until the config file has the new identity
-		gs.noteDropped(s)      // closing it may have left an answer for a TAKEOVER
+func (gs *groups) wipe(hard bool, removals map[*shardgroup.Group]removal) error {
+	proofs := make(map[string]identity.Proof)
+	for s, proof := range gs.undeleted {
+		proofs[s.store()] = proof
+	}
+	for s, g := range gs.open {
+		proofs[s.store()] = removals[g].proof(g)
+		gs.stopGroup(s)   // keep the data until the config file has the new identity
+		gs.noteDropped(s) // closing it may have left an answer for a TAKEOVER
 	}
 	gs.witnesses.removeAll()
 	last := gs.topology.Map() // may list only this node while the others are still voters
 	ended := gs.lastVoter() || len(last.Nodes()) == 1 && last.Node(gs.topology.Self()) != nil
+	proofs[metaStore(last)] = identity.Proof{Confirmed: last.Node(gs.topology.Self()) == nil}
 	gs.closeMeta()
-	if err := gs.identity.BeginAnew(hard, ended, last.Users()); err != nil {
+	if err := gs.identity.BeginAnew(hard, ended, last.Users(), proofs); err != nil {
 		return err
 	}
 	for s := range gs.older {
 		gs.noteDropped(s)
 	}
-	gs.absent, gs.undeleted = nil, nil
+	gs.absent = nil
+	clear(gs.undeleted)
 	gs.addresses.forgetHost()
 	m := singleNodeMap(gs.identity.Record(), gs.addresses.self())
 	gs.topology.replace(m)

@@ -9,14 +9,22 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // CLUSTER FORGET marks a node as leaving. The leaders of its groups then remove it, and after them
-// the metadata leader takes it out of the map. The node deletes its data when it sees that. So
-// FORGET is refused if the node may have the only copy of keys. A node that says that it has left
-// already is taken out of the map directly, since its groups may have no leader.
+// the metadata leader takes it out of the map. The node begins anew when it sees that, and sets
+// aside the stores whose removal no leader confirms (stores.go).
+//
+// The last member of a group with slots cannot be forgotten, since it may still serve them. But a
+// node that has given up its join never was a member, though the map lists it with its slots. If it
+// says so, it is taken out of the map directly.
+//
+// Anybody may listen at a node's address, so FORGET proves only the cluster's key there, and never
+// the password.
 
 // errForgetLast is errOthersFailed for FORGET, which is sent to another node.
 var errForgetLast = replyError("ERR all other nodes with the data of the node to be forgotten " +
@@ -67,35 +75,39 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	err := ms.setLeaving(ctx, m, id)
-	if node := m.Node(id); errors.Is(err, slotmap.ErrLastHolder) && ms.hasLeft(ctx, node) {
-		if err := ms.removeDirectly(ctx, node); err != nil {
-			return err
+	ms.awaitWitnessRemoved(ctx, id)
+	switch node, err := m.Node(id), ms.setLeaving(ctx, m, id); {
+	case errors.Is(err, slotmap.ErrLastHolder) && ms.saysItHasLeft(ctx, node):
+		if _, err := ms.changeForClient(ctx, slotmap.Leave(id, node.Incarnation)); err != nil {
+			return clientError(err)
 		}
-	} else if errors.Is(err, slotmap.ErrLastHolder) && waitsToHandOver(m, node) {
+	case errors.Is(err, slotmap.ErrLastHolder) && waitsToHandOver(m, node):
 		return errForgetSuccessor
-	} else if errors.Is(err, slotmap.ErrBadChange) { // SetLeaving has no other reason for it
+	case errors.Is(err, slotmap.ErrBadChange): // SetLeaving has no other reason for it
 		return errForgetOnlyStaying
-	} else if err != nil && !errors.Is(err, slotmap.ErrNoNode) {
+	case err != nil && !errors.Is(err, slotmap.ErrNoNode):
 		return clientError(err)
 	}
-	gone := func() bool { return ms.topology.Map().Node(id) == nil }
-	removing, stop := context.WithTimeout(ctx, ms.contactTimeout()) // a node time-out may outlast ctx
-	defer stop()
-	if !ms.until(removing, gone) && ms.hasLeft(ctx, m.Node(id)) {
-		// The node has left already, but a group without a leader cannot remove it. It will never
-		// vote again, so take it out of the map directly.
-		_ = ms.removeDirectly(ctx, m.Node(id))
-	}
-	if !ms.until(ctx, gone) {
+	if !ms.until(ctx, func() bool { return ms.topology.Map().Node(id) == nil }) {
 		return errForgetWaits
 	}
 	ms.awaitAlone(ctx, m.Node(id))
 	return nil
 }
 
-// awaitAlone waits a moment until a forgotten node that answers has begun anew. Before that a MEET
-// would take it for a member, and do nothing.
+// awaitWitnessRemoved waits a moment until the group of which a node is the only member has removed
+// its witness and its former members. They would set their stores aside if the group ended first.
+func (ms *membership) awaitWitnessRemoved(ctx context.Context, id slotmap.NodeID) {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	ms.until(ctx, func() bool {
+		g := ms.topology.Map().GroupOf(id)
+		return g == nil || len(g.Members) > 1 || g.Witness == "" && len(g.Former) == 0
+	})
+}
+
+// awaitAlone waits a moment until a forgotten node that answers has begun anew, and so has another
+// key. Before that a MEET would take it for a member, and do nothing.
 func (ms *membership) awaitAlone(ctx context.Context, node *slotmap.Node) {
 	if node.Failed {
 		return
@@ -103,63 +115,9 @@ func (ms *membership) awaitAlone(ctx context.Context, node *slotmap.Node) {
 	ctx, cancel := context.WithTimeout(ctx, ms.nodeTimeout())
 	defer cancel()
 	ms.until(ctx, func() bool {
-		them, err := ms.askWho(ctx, node.BusAddr())
-		return err != nil || them.Node != node.ID || them.Cluster != ms.topology.Map().ClusterID
+		them, _ := callForInfo(ctx, ms.bus.CallMember, node.BusAddr(), methodNodeInfo)
+		return them.Node != node.ID
 	})
-}
-
-// removeDirectly takes a node that has left out of the map, without waiting for its groups. Its
-// errors are for the client.
-func (ms *membership) removeDirectly(ctx context.Context, n *slotmap.Node) error {
-	for {
-		m := ms.topology.Map()
-		if err := ms.checkFormerCopies(ctx, m, n.ID); err != nil {
-			return err
-		}
-		_, err := ms.topology.Change(ctx, m.Leave(n.ID, n.Incarnation))
-		newer := func() bool { return ms.topology.Map() != m }
-		if !errors.Is(err, slotmap.ErrVersion) {
-			return clientError(err)
-		}
-		if !ms.until(ctx, newer) {
-			return errTimedOut
-		}
-	}
-}
-
-// checkFormerCopies refuses FORGET of the last member of a group with slots while a former member
-// may have the keys, which it would delete when the group ends.
-func (ms *membership) checkFormerCopies(
-	ctx context.Context, m *slotmap.Map, id slotmap.NodeID,
-) error {
-	g := m.GroupOf(id)
-	if g == nil || len(g.Members) > 1 || m.Count(g.ID) == 0 {
-		return nil
-	}
-	for _, former := range g.Former {
-		if former != id && ms.mayHaveCopy(ctx, m.Node(former), g) {
-			return fmt.Errorf("ERR node %s has left the group of the node to be forgotten, and may "+
-				"have the only copy of its keys: send it CLUSTER REPLICATE %s, and then "+
-				"CLUSTER FAILOVER TAKEOVER, or, if it is gone for good, FORGET it first", former, id)
-		}
-	}
-	return nil
-}
-
-// mayHaveCopy reports whether a node may have a data member's store of a group. One that does not
-// answer may, unless it has left the cluster, or has failed and is being forgotten.
-func (ms *membership) mayHaveCopy(ctx context.Context, n *slotmap.Node, g *slotmap.Group) bool {
-	key := memberKey{g.ID, roleData, g.Generation}
-	if n.ID == ms.topology.Self() {
-		members, err := ms.groups.storedMembers()
-		return err != nil || slices.Contains(members, key)
-	}
-	asking, cancel := context.WithTimeout(ctx, lostNodeTimeout)
-	defer cancel()
-	if stored, err := ms.groups.askStored(asking, n, key); err == nil {
-		return stored
-	}
-	return !(n.Failed && n.Leaving) && !ms.hasLeft(ctx, n)
 }
 
 // setLeaving marks a node of the map m as leaving. If m is stale and the node has a new
@@ -202,20 +160,19 @@ func hasOrGetsSlots(m *slotmap.Map, id slotmap.GroupID) bool {
 	})
 }
 
-// hasLeft asks a node of the map whether it still belongs to this cluster.
-func (ms *membership) hasLeft(ctx context.Context, node *slotmap.Node) bool {
-	them, err := ms.askWho(ctx, node.BusAddr())
-	return err == nil && them.hasLeft(node, ms.topology.Map().ClusterID)
+// saysItHasLeft asks the process at a node's address for hasLeft.
+func (ms *membership) saysItHasLeft(ctx context.Context, node *slotmap.Node) bool {
+	ctx, cancel := context.WithTimeout(ctx, ms.contactTimeout())
+	defer cancel()
+	return ms.bus.HasLeft(ctx, node.BusAddr(), node.ServerID())
 }
 
-// hasLeft reports whether the process that answers at a node's address does not belong to the
-// cluster any more: it was reset while it could not reach the others, and has lost its data; or it
-// never got the answer to its request to join, and an operator has ended the join: then it keeps
-// its data for itself.
-func (h *nodeInfo) hasLeft(node *slotmap.Node, cluster string) bool {
-	stayedAlone := h.Node == node.ID && h.Cluster != cluster &&
-		slices.Contains(h.AbandonedJoins, cluster)
-	return stayedAlone || slices.Contains(h.FormerIDs, node.ServerID())
+// hasLeft reports whether this node has given up joining a cluster that lists it as serverID, or
+// has begun anew since it had that name.
+func (ms *membership) hasLeft(cluster, serverID string) bool {
+	me := ms.identity.Record()
+	return serverID == me.ServerID() && slices.Contains(me.StillAbandoned(), cluster) ||
+		slices.Contains(me.FormerIDs, serverID)
 }
 
 // forgetRepeatLimit is how long a repeated CLUSTER FORGET of the same node is answered OK:
@@ -274,4 +231,26 @@ func (f *forgotten) node(id slotmap.NodeID) *slotmap.Node {
 // twoNodesOneGroup reports whether a cluster of two nodes has them in one group.
 func twoNodesOneGroup(m *slotmap.Map) bool {
 	return len(m.Nodes()) == 2 && len(m.Groups()) == 1
+}
+
+// methodRemoved is how a node of release 0.2.0 asks, during RESET, whether it has been removed.
+const methodRemoved = "node.released"
+
+// serveRemoved answers as the metadata leader: "yes" if the caller is out of the configuration. It
+// hears a majority first: a leader that was paused may not know that it is deposed.
+func (ms *membership) serveRemoved(
+	ctx context.Context, from bus.Identity, _ []byte,
+) ([]byte, error) {
+	member := ms.topology.metaMember()
+	if member == nil || !member.IsLeader() {
+		return nil, metaraft.ErrNoLeader
+	}
+	term := member.Replica().Term()
+	if !member.Replica().HasLeft(from.ServerID()) {
+		return []byte("no"), nil
+	}
+	if !member.Replica().StillLeads(ctx, term) {
+		return nil, metaraft.ErrNoLeader
+	}
+	return []byte("yes"), nil
 }

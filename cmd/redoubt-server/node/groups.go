@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -25,7 +24,7 @@ import (
 // which groups a witness; reconcile starts the missing members. A member that the map no longer
 // lists keeps running until the group's leader has removed it from Raft's configuration, which may
 // need its vote. Then, once the map has the term of its last entry (hasTermOf), it is stopped, and
-// its store is deleted.
+// its store is removed (stores.go).
 
 const (
 	metaPrefix = metaraft.StorePrefix
@@ -109,6 +108,7 @@ type groups struct {
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 	restarts  atomic.Int32                    // calls of restartMembers that are not over
 	deleting  atomic.Pointer[memberKey]       // the member that stopGroup is removing
+	setAside  atomic.Pointer[setAsideSize]    // see measureSetAside
 	links     followerLinks
 
 	witnesses       closedWitnesses // those of older, for the origin of a TAKEOVER
@@ -123,7 +123,6 @@ type groups struct {
 	wasOpen       []memberKey        // since the start: see replica.Options.RetryHeld
 	formerStarted bool               // all former members were started, except absent ones
 	absent        []memberKey        // stored members of groups that the map did not have at the start
-	undeleted     []memberKey        // removed members whose stores wait for space to be deleted
 	mayBegin      memberKey          // the generation that may begin here: no other log is longer
 	wasEmpty      memberKey          // the generation whose origin this node became with no keys
 	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a node
@@ -132,6 +131,8 @@ type groups struct {
 	hasOldMap     bool       // see awaitsNewerMap
 	lacksSpace    bool       // something could not be started or written since the disk is full
 	retryAt       retryTimes // of members that have found the disk full
+
+	undeleted map[memberKey]identity.Proof // stores that wait for space to be removed
 }
 
 // close stops all members for good.
@@ -141,7 +142,7 @@ func (gs *groups) close() {
 	gs.closing = true
 	gs.witnesses.removeAll()
 	for s := range gs.open {
-		gs.stopGroup(s, false)
+		gs.stopGroup(s)
 	}
 	gs.closeMeta()
 }
@@ -161,6 +162,7 @@ func (gs *groups) reconcileLoop() {
 		}
 		gs.reportDiskFull(&space)
 		gs.checkLinks()
+		gs.measureSetAside()
 		select {
 		case <-gs.ctx.Done():
 			return
@@ -188,7 +190,7 @@ func (gs *groups) reconcile() (settled bool) {
 		if !gs.lacksSpace {
 			gs.log.Warn("the cluster has forgotten this node: it begins anew, alone")
 		}
-		if err := gs.wipe(false); err != nil {
+		if err := gs.wipe(false, removals); err != nil {
 			gs.failUnlessFull(err)
 		}
 		return false
@@ -225,11 +227,11 @@ func (gs *groups) reconcile() (settled bool) {
 		case gs.keepsOlder(m, s, g):
 			kept[s.group] = true
 		case s.generation < generationOf(m, s.group):
-			gs.stopGroup(s, false)
+			gs.stopGroup(s)
 			gs.older[s] = true
 			gs.witnesses.add(s)
 		case removals[g].stillValid(g) && !gs.isListed(m, g):
-			gs.stopGroup(s, true)
+			gs.removeMember(s, removals[g].proof(g))
 		}
 	}
 	for _, s := range gs.missing(m) {
@@ -338,7 +340,7 @@ func (gs *groups) startFormerMembers(
 	for _, s := range members {
 		why := "a former member is not released yet"
 		switch {
-		case gs.open[s] != nil, slices.Contains(gs.undeleted, s):
+		case gs.open[s] != nil, gs.isUndeleted(s):
 			continue
 		case m.Group(s.group) == nil:
 			gs.absent = append(gs.absent, s)
@@ -365,7 +367,7 @@ func (gs *groups) startFormerMembers(
 	// A store stays closed while a member of a later generation runs, which the map has missed.
 	for _, s := range members {
 		if gs.open[s] == nil && m.Group(s.group) != nil && s.generation >= generationOf(m, s.group) &&
-			s.generation < gs.latestGeneration(m, s.group) && !slices.Contains(gs.undeleted, s) {
+			s.generation < gs.latestGeneration(m, s.group) && !gs.isUndeleted(s) {
 			gs.foundOlder(s)
 		}
 	}
@@ -375,52 +377,6 @@ func (gs *groups) startFormerMembers(
 // isListed reports whether the map lists this node in the role that g plays.
 func (gs *groups) isListed(m *slotmap.Map, g *shardgroup.Group) bool {
 	return roleOf(m, gs.identity.Record().Node, g.ID()) == memberKeyOf(g).role
-}
-
-// removal is the result of asking whether a member's group has removed it.
-type removal struct {
-	confirmed bool
-	lastIndex uint64 // of the member's log before the leader was asked
-}
-
-// stillValid reports whether g's removal was confirmed and g has received no entries since. New
-// entries mean that it may have been added again, with a vote, before this node's map shows that.
-func (r removal) stillValid(g *shardgroup.Group) bool {
-	return r.confirmed && r.lastIndex == g.Replica().LastIndex()
-}
-
-// checkRemovals returns a removal for each running member that the map no longer lists. It is
-// confirmed if the group has ended, or if its leader has taken the member out of Raft's
-// configuration, and the map has the term of its last entry.
-func (gs *groups) checkRemovals() map[*shardgroup.Group]removal {
-	removals := make(map[*shardgroup.Group]removal)
-	m := gs.topology.Map()
-	if m.Node(gs.topology.Self()) == nil {
-		return removals
-	}
-	for _, g := range gs.running(nil) {
-		if gs.isListed(m, g) || g.Generation() < generationOf(m, g.ID()) {
-			continue
-		}
-		last := g.Replica().LastIndex()
-		ended := m.Group(g.ID()) == nil
-		removals[g] = removal{ended || hasTermOf(m, g) && gs.isRemoved(gs.ctx, g), last}
-	}
-	return removals
-}
-
-// hasTermOf reports whether a map has the term of a member's last entry. A member that comes back
-// without its store begins in the map's term, and must not follow a leader from before that entry.
-// The map does not get the term of a leader that has moved away, but that of its successor.
-func hasTermOf(m *slotmap.Map, g *shardgroup.Group) bool {
-	group := m.Group(g.ID())
-	return group == nil || group.Term >= g.Replica().Last().Term
-}
-
-func (gs *groups) isRemoved(ctx context.Context, g *shardgroup.Group) bool {
-	ctx, cancel := context.WithTimeout(ctx, gs.nodeTimeout())
-	defer cancel()
-	return g.Removed(ctx)
 }
 
 // running lists the groups that run here and that keep accepts (nil: all), by id. It waits for a
@@ -572,12 +528,8 @@ func (gs *groups) bootstrapOwn(s memberKey, store *persistence.GroupStore) error
 	return gs.identity.Amend(func(r *identity.Record) { r.Founded = true })
 }
 
-// stopGroup closes a member and, with wipe, removes its data. The caller holds mu.
-func (gs *groups) stopGroup(s memberKey, wipe bool) {
-	if wipe {
-		gs.deleting.Store(&s)
-		defer gs.deleting.Store(nil)
-	}
+// stopGroup closes a member. The caller holds mu.
+func (gs *groups) stopGroup(s memberKey) {
 	g := gs.open[s]
 	delete(gs.open, s)
 	gs.openChanged()
@@ -585,30 +537,6 @@ func (gs *groups) stopGroup(s memberKey, wipe bool) {
 	if err := g.Close(); err != nil {
 		gs.log.Warn("closing a group", "group", s.group, "error", err)
 	}
-	if !wipe {
-		return
-	}
-	gs.log.Info("this node is no longer a member of the group; removing its copy", "group", s.group,
-		"witness", g.Witness())
-	if err := gs.deleteStore(s); err != nil {
-		gs.log.Error("removing a group's data", "group", s.group, "error", err)
-		if persistence.IsDiskFull(err) {
-			gs.undeleted = append(gs.undeleted, s)
-		}
-	}
-}
-
-// deleteStore removes the store of a closed member. Only wipe, which removes all stores, does
-// without it. The caller holds mu.
-func (gs *groups) deleteStore(s memberKey) error {
-	if err := gs.noteMapLocked(); err != nil {
-		return err
-	}
-	if err := gs.identity.DropStore(s.store()); err != nil {
-		return err
-	}
-	gs.noteDropped(s)
-	return nil
 }
 
 // noteDropped records that a closed member's store is removed, or is about to be: a TAKEOVER must
@@ -616,40 +544,6 @@ func (gs *groups) deleteStore(s memberKey) error {
 func (gs *groups) noteDropped(s memberKey) {
 	delete(gs.older, s)
 	shardgroup.StopAnsweringLast(gs.bus, s.group, s.generation, s.role == roleWitness)
-}
-
-// retryDeletions deletes the stores that stopGroup could not: it takes space to write the list of
-// stores without them. A member that the map lists again keeps its store. The caller holds mu.
-func (gs *groups) retryDeletions(m *slotmap.Map) {
-	gs.undeleted = slices.DeleteFunc(gs.undeleted, func(s memberKey) bool {
-		if roleOf(m, gs.identity.Record().Node, s.group) == s.role {
-			return true
-		}
-		return gs.deleteStore(s) == nil
-	})
-}
-
-// removeStrayStores deletes what is left of metadata groups that this node is no longer a member
-// of.
-func (gs *groups) removeStrayStores() {
-	names, err := gs.dep.Storage.GroupNames()
-	if err != nil {
-		gs.log.Warn("listing the data directory", "error", err)
-		return
-	}
-	for _, name := range names {
-		if !isStrayMeta(name, gs.topology.Map()) {
-			continue
-		}
-		if err := gs.identity.NoteMap(gs.topology.Map()); err != nil {
-			gs.log.Warn("keeping a stray store", "store", name, "error", err)
-			return
-		}
-		gs.log.Info("removing the metadata of a former cluster", "store", name)
-		if err := gs.identity.DropStore(name); err != nil {
-			gs.log.Warn("removing a stray store", "store", name, "error", err)
-		}
-	}
 }
 
 // useOwnGroup points the frontend to this node's data group. The caller holds mu.

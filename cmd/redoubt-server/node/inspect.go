@@ -33,6 +33,9 @@ var _ server.Inspector = (*inspector)(nil)
 func (in *inspector) Persistence() info.Persistence {
 	p := in.saves.status()
 	p.DiskFull = in.groups.diskRoom() < 0
+	if size := in.groups.setAside.Load(); size != nil {
+		p.SetAsideStores, p.SetAsideBytes = size.stores, size.bytes
+	}
 	return p
 }
 

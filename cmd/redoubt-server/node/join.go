@@ -153,10 +153,6 @@ type membership struct {
 	portions  portions     // of another node's request to join
 	outdated  atomic.Value // the incarnation for which logOutdated has logged
 
-	// mayBeLeaving is this node's server id once RESET may have had it marked as leaving, which its
-	// map need not show. Guarded by groups.changing.
-	mayBeLeaving string
-
 	frontend atomic.Pointer[server.Server] // knows the users; nil while the node starts
 }
 
@@ -808,28 +804,18 @@ func (ms *membership) lastingRefusal(joiner slotmap.NodeID, err error) error {
 }
 
 func (ms *membership) askNodeInfo(ctx context.Context, addr string) (nodeInfo, error) {
-	return ms.askInfo(ctx, addr, methodNodeInfo)
+	ctx, cancel := context.WithTimeout(ctx, ms.contactTimeout())
+	defer cancel()
+	return callForInfo(ctx, ms.bus.CallAddr, addr, methodNodeInfo)
 }
 
-// askWho asks the node at addr only for its present and former identities. That node answers even
-// if it otherwise refuses strangers: after a reset it lacks the key of its former cluster, which
-// still has to learn that it has left.
-func (ms *membership) askWho(ctx context.Context, addr string) (nodeInfo, error) {
-	return ms.askInfo(ctx, addr, methodWho)
-}
-
-// serveWho is the other side of askWho.
+// serveWho tells this node's present and former identities, even to a stranger that is otherwise
+// refused. FORGET and RESET on a node of release 0.2.0 ask for them.
 func (ms *membership) serveWho(context.Context, bus.Identity, []byte) ([]byte, error) {
 	h := ms.nodeInfo()
 	return json.Marshal(nodeInfo{
 		Cluster: h.Cluster, Node: h.Node, FormerIDs: h.FormerIDs, AbandonedJoins: h.AbandonedJoins,
 	})
-}
-
-func (ms *membership) askInfo(ctx context.Context, addr, method string) (nodeInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, ms.contactTimeout())
-	defer cancel()
-	return callForInfo(ctx, ms.bus.CallAddr, addr, method)
 }
 
 // addrCall is Bus.CallAddr, or Bus.CallMember if only a member of this cluster may answer.

@@ -149,7 +149,7 @@ func (c *machines) refusesReset(n *Node, due func() bool, strike func()) {
 		}
 	}
 	strike()
-	if err := <-answer; !errors.Is(err, ErrVoteNeeded) {
+	if err := <-answer; !errors.Is(err, ErrStillLeaving) {
 		c.t.Errorf("RESET: %v", err)
 	}
 }
@@ -192,7 +192,7 @@ func TestResetThatDoesNotHearOfItsLeaving(t *testing.T) {
 		last := member.LastIndex()
 		c.refusesReset(leaves, func() bool { return member.LastIndex() > last },
 			func() { c.network.Cut(machineOf(leader), machineOf(leader+1)) })
-		if err := leaves.membership.Reset(t.Context(), false); !errors.Is(err, ErrVoteNeeded) {
+		if err := leaves.membership.Reset(t.Context(), false); !errors.Is(err, ErrCannotLeave) {
 			t.Errorf("RESET once more: %v", err)
 		}
 		c.network.HealAll()
@@ -206,7 +206,7 @@ func TestResetWhileNobodyCanTakeTheVote(t *testing.T) {
 		c, leader := meetMachines(t, 2)
 		free := make(chan struct{})
 		c.disks[1-leader].(*memstore.Memory).SetFault(func(_, _ string) error { <-free; return nil })
-		if err := c.nodes[leader].membership.Reset(t.Context(), false); !errors.Is(err, ErrVoteNeeded) {
+		if err := c.nodes[leader].membership.Reset(t.Context(), false); !errors.Is(err, ErrStillLeaving) {
 			t.Errorf("RESET: %v", err)
 		}
 		close(free)

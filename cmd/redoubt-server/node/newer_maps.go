@@ -375,67 +375,6 @@ func (ms *membership) heardLeader(member *metaraft.Member) string {
 	return member.Leader()
 }
 
-// majorityAnswered reports whether more than half of the voters have an answer. One whose log is
-// torn does not count while it waits for a voter without an answer: it elects nobody.
-func majorityAnswered(voters []string, answers map[string]*metaState) bool {
-	answered := 0
-	silent := func(id string) bool { return answers[id] == nil }
-	for _, id := range voters {
-		if !silent(id) && !slices.ContainsFunc(answers[id].Awaited, silent) {
-			answered++
-		}
-	}
-	return 2*answered > len(voters)
-}
-
-// askMetaStates asks all other nodes at once for their positions. emptied counts those that have
-// come back without their data, and know nothing.
-func (ms *membership) askMetaStates(
-	ctx context.Context, m *slotmap.Map, timeout time.Duration,
-) (answers map[string]*metaState, emptied int) {
-	var mu sync.Mutex // guards answers and emptied
-	answers = make(map[string]*metaState)
-	ms.askOthers(m, func(n *slotmap.Node) {
-		a, err := ms.askPosition(ctx, n, timeout)
-		mu.Lock()
-		defer mu.Unlock()
-		switch {
-		case err == nil:
-			answers[a.Self] = a
-		case errors.Is(err, errEmptied):
-			emptied++
-		}
-	})
-	return answers, emptied
-}
-
-// askPosition asks n over the usual connection and over a new one at once. The first may be
-// half-open, if n's machine has lost power and is back. A firewall may drop the second.
-func (ms *membership) askPosition(
-	ctx context.Context, n *slotmap.Node, timeout time.Duration,
-) (*metaState, error) {
-	r := stateRequest{Scope: positionOnly}
-	byAddress, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	var second *metaState
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		a, err := ms.metaStateAtAddress(byAddress, ms.addresses.busAddr(n), r)
-		if err == nil && a.Self == n.ServerID() {
-			second = a
-		}
-	})
-	first, err := ms.askMetaState(ctx, n, r, timeout)
-	if err == nil {
-		cancel()
-	}
-	wg.Wait()
-	if err != nil && second != nil {
-		return second, nil
-	}
-	return first, err
-}
-
 // askOthers calls ask for all other nodes of a map at once, and waits for it.
 func (ms *membership) askOthers(m *slotmap.Map, ask func(n *slotmap.Node)) {
 	callAll(m.Nodes(), func(n *slotmap.Node) {

@@ -190,7 +190,8 @@ func compose(p *process, table *command.Table) (*Node, error) {
 		nodeTimeout: p.nodeTimeout,
 	}
 	n.groups = &groups{
-		process: p, identity: n.identity, topology: n.topology, addresses: n.addresses,
+		undeleted: make(map[memberKey]identity.Proof),
+		process:   p, identity: n.identity, topology: n.topology, addresses: n.addresses,
 		shard: n.shard, table: table, stats: &fsm.Stats{}, events: events, mu: newLock(),
 		open: make(map[memberKey]*shardgroup.Group), older: make(map[memberKey]bool),
 		retryAt: make(retryTimes), witnesses: newClosedWitnesses(),
@@ -222,7 +223,7 @@ func (n *Node) startCluster() error {
 		Key: n.identity.Key, Password: n.password, AdmitStranger: n.admitStranger,
 		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
 		AwaitReady: n.addresses.awaitChecked, Files: n.config.Load().ReservedFiles(),
-		Harmless: n.membership.isHarmless,
+		Harmless: n.membership.isHarmless, HasLeft: n.membership.hasLeft,
 	})
 	if err != nil {
 		return fmt.Errorf("opening the cluster bus: %w", err)

@@ -66,7 +66,7 @@ func (gs *groups) reopen(g *shardgroup.Group, between func(*persistence.GroupSto
 	if gs.closing || gs.open[s] != g {
 		return errChanging
 	}
-	gs.stopGroup(s, false)
+	gs.stopGroup(s)
 	err := gs.withStore(s, between)
 	if err == nil {
 		err = gs.startGroup(gs.topology.Map(), s)

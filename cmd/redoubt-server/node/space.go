@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/persistence"
@@ -90,23 +89,5 @@ func (gs *groups) reportDiskFull(space *spaceHistory) {
 		ctx, cancel := context.WithTimeout(gs.ctx, adminTimeout)
 		defer cancel()
 		_, _ = gs.topology.Change(ctx, slotmap.SetDiskFull(me.ID, full)) // repeated until the map has it
-	})
-}
-
-// hasUnopened reports whether there are members on the disk that could not be opened, as it is
-// full.
-func (gs *groups) hasUnopened() bool {
-	gs.mu.lock()
-	defer gs.mu.unlock()
-	return gs.hasUnopenedLocked()
-}
-
-func (gs *groups) hasUnopenedLocked() bool {
-	if !gs.lacksSpace {
-		return false
-	}
-	members, err := gs.storedMembers()
-	return err != nil || slices.ContainsFunc(members, func(s memberKey) bool {
-		return gs.open[s] == nil && !gs.older[s]
 	})
 }

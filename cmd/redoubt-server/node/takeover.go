@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -628,7 +629,7 @@ func (gs *groups) fillNewGeneration(
 		return err
 	}
 	for _, o := range older {
-		if err := gs.deleteStore(o); err != nil {
+		if err := gs.removeStore(o, identity.Proof{}); err != nil {
 			return err
 		}
 	}
@@ -731,7 +732,7 @@ func (gs *groups) dropUnbegun(s memberKey) error {
 		}
 		blank, failed := gs.isBlank(later)
 		if blank && failed == nil {
-			failed = gs.deleteStore(later)
+			failed = gs.removeStore(later, identity.Proof{})
 		}
 		err = errors.Join(err, failed)
 	}
@@ -747,7 +748,7 @@ func (gs *groups) dropOlder(m *slotmap.Map) bool {
 		}
 		gs.log.Info("removing what is left of an older generation of the group", "group", s.group)
 		gs.witnesses.remove(s)
-		if err := gs.deleteStore(s); err != nil {
+		if err := gs.removeStore(s, identity.Proof{}); err != nil {
 			gs.log.Error("removing a group's data", "group", s.group, "error", err)
 			if stored, err := gs.storedMembers(); err != nil || slices.Contains(stored, s) {
 				gs.witnesses.add(s) // or the origin of a later TAKEOVER would wait for it for ever

@@ -29,12 +29,9 @@ type topology struct {
 	mu      sync.Mutex // guards what follows
 	member  *metaraft.Member
 	changed chan struct{}
-	blocked bool // no changes now: the node is changing clusters
-	// refusesJoins: no node is added, since this one is leaving, and may be its whole cluster.
-	refusesJoins bool
-	joins        int           // changes under way that add a node
-	running      int           // changes under way
-	idle         chan struct{} // closed when running falls to zero; nil unless blockChanges waits
+	blocked bool          // no changes now: the node is changing clusters
+	running int           // changes under way
+	idle    chan struct{} // closed when running falls to zero; nil unless blockChanges waits
 
 	saved atomic.Pointer[slotmap.Map] // the config file has this map, or a newer one; nil: unknown
 
@@ -134,20 +131,6 @@ func (t *topology) takesChanges() bool {
 	return t.member != nil && !t.blocked
 }
 
-// refuseJoins sets whether Change refuses to add nodes to the cluster.
-func (t *topology) refuseJoins(refuse bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.refusesJoins = refuse
-}
-
-// noJoins reports whether no change is under way that adds a node.
-func (t *topology) noJoins() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.joins == 0
-}
-
 // currentMap returns a map with all changes that were committed before the call.
 func (t *topology) currentMap(ctx context.Context) (*slotmap.Map, error) {
 	return t.Change(ctx, slotmap.NoChange())
@@ -171,27 +154,21 @@ func (t *topology) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, 
 	}
 	t.mu.Lock()
 	member := t.member
-	join := 0
-	if c.Kind == slotmap.KindAddNode {
-		join = 1
-	}
 	moved := c.Cluster != "" && c.Cluster != t.Map().ClusterID
-	if member == nil || moved || t.blocked || t.refusesJoins && join > 0 {
+	if member == nil || moved || t.blocked {
 		t.mu.Unlock()
 		return nil, errChanging
 	}
 	t.running++
-	t.joins += join
 	t.mu.Unlock()
-	defer t.finished(join)
+	defer t.finished()
 	return t.commit(ctx, member, c)
 }
 
 // finished notes the end of a change.
-func (t *topology) finished(join int) {
+func (t *topology) finished() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.joins -= join
 	if t.running--; t.running == 0 && t.idle != nil {
 		close(t.idle)
 		t.idle = nil

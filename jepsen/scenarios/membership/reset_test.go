@@ -346,7 +346,7 @@ func TestResetBesideAReplicaThatMoves(t *testing.T) {
 				case w.sets == 0:
 					t.Error("nothing was written")
 				case r.Err == nil ||
-					sim.Answered(r, node.ErrOnlyCopy, node.ErrVoteNeeded, node.ErrNotLeaving):
+					sim.Answered(r, node.ErrStillLeaving):
 					if r.Err == nil {
 						resets++
 					}

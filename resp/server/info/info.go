@@ -148,6 +148,8 @@ type Persistence struct {
 	ChangesSince     uint64 // changes of keys since the last snapshot
 	LogBytes         int64
 	DiskFull         bool // only the reserve is left
+	SetAsideStores   int  // in set-aside/, where they wait for the operator
+	SetAsideBytes    int64
 }
 
 // Saved is when the last snapshot was taken; before the first one, when the server started, as

@@ -100,6 +100,8 @@ func writeRaft(d *Data, b *text) {
 	b.put("raft_witness_for_groups", witnessed)
 	b.put("raft_unreachable", strings.Join(unreachable(groups), ","))
 	b.put("raft_log_bytes", d.Persistence.LogBytes)
+	b.put("raft_set_aside_stores", d.Persistence.SetAsideStores)
+	b.put("raft_set_aside_bytes", d.Persistence.SetAsideBytes)
 	b.put("raft_read_consistency", cfg.ReadConsistency)
 	b.put("raft_replica_read_consistency", cfg.ReplicaReadConsistency)
 	b.put("raft_batches", d.Counters.Requests)
