@@ -34,6 +34,8 @@ const (
 // Errors of CLUSTER RESET.
 var (
 	errKeysInside = replyError(cluster.ErrResetKeys)
+	errResetLast  = replyError("ERR the cluster cannot confirm the removal of this node, as all " +
+		"other nodes with its data have failed, so it stays until they are forgotten" + resetWayOut)
 	// ErrCannotLeave is returned before anything has changed.
 	ErrCannotLeave = replyError("ERR the cluster cannot confirm the removal of this node, as the " +
 		"metadata group or one of its other groups has no leader, so it stays" + resetWayOut)
@@ -72,6 +74,9 @@ func (ms *membership) checkReset(ctx context.Context) error {
 	if ms.identity.IsJoining() {
 		return ms.joiningError()
 	}
+	if err := ms.identity.CheckWritable(); err != nil && !ms.identity.Resetting() {
+		return fmt.Errorf("ERR %w", err) // the new beginning would fail
+	}
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	ready := func() bool { return ms.hasLeftCluster() || ms.groupsHaveLeaders(ctx) }
@@ -87,10 +92,7 @@ func (ms *membership) checkReset(ctx context.Context) error {
 	case masterOf(group) == me.ID && !me.Leaving && own != nil && own.Machine().Keys() > 0:
 		return errKeysInside
 	case group != nil && m.OthersFailed(group, me.ID), isLastFormerMember(m, me):
-		return errOthersFailed
-	}
-	if err := ms.identity.CheckWritable(); err != nil { // the new beginning would fail
-		return fmt.Errorf("ERR %w", err)
+		return errResetLast
 	}
 	ms.awaitWitnessRemoved(ctx, me.ID)
 	return nil

@@ -95,10 +95,10 @@ func TestDeposedMasterLetsNobodyReset(t *testing.T) {
 		}
 		moves.Wait()
 		time.Sleep(5 * time.Second) // past the time-outs, so that the new member knows no leader
-		simtest.Refused(t, c, fresh, "it leaves the cluster as soon as", "CLUSTER", "RESET")
+		simtest.Refused(t, c, fresh, "the removal of this node", "CLUSTER", "RESET")
 		wantUnaware(t, c.LeadsGroup(deposed, group))
 		c.Net.HealBoth(c.Name(deposed), c.Name(fresh))
-		simtest.Refused(t, c, fresh, "it leaves the cluster as soon as", "CLUSTER", "RESET")
+		simtest.Refused(t, c, fresh, "the removal of this node", "CLUSTER", "RESET")
 
 		c.Kill(deposed, witness) // the second for good
 		c.Net.HealAll()

@@ -108,7 +108,7 @@ func TestResetWhileTheMemberIsReopened(t *testing.T) {
 		c.Hosts[replica].Disk.SetFault(nil)
 		c.Kill(master, witness)
 		time.Sleep(simtest.LoadingTime - time.Second) // it is still loading
-		simtest.Refused(t, c, replica, "keys", "CLUSTER", "RESET")
+		simtest.Refused(t, c, replica, "the removal of this node", "CLUSTER", "RESET")
 		simtest.TakeOver(t, c, replica)
 		if got := simtest.Do(t, c, replica, "GET", "a"); got != "1" {
 			t.Errorf("the key is %q", got)

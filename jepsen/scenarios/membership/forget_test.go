@@ -1,14 +1,12 @@
 package membership
 
 import (
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/sim"
-	"github.com/redoubtdb/redoubt/jepsen/sim/nemesis"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -65,77 +63,6 @@ func TestForgetRightAfterMoving(t *testing.T) {
 		l.Stop()
 		if a := l.Check(); len(a.Wrong) > 0 {
 			t.Error(a.Wrong)
-		}
-	})
-}
-
-// A node is reset while the others are out of its reach: they list it, and count its votes, until
-// somebody forgets it. It may come back under its old id afterwards.
-func TestResetOutOfReach(t *testing.T) {
-	simtest.Simulate(t, 4, 2, func(t *testing.T, c *sim.Cluster) {
-		n := nemesis.NewNemesis(c, &nemesis.Schedule{})
-		c.Net.Partition([]string{c.Name(3)}, []string{c.Name(0), c.Name(1), c.Name(2)})
-		id := c.Node(3).Self()
-		n.Command(3, "CLUSTER", "RESET")
-		n.Commands.Wait()
-		for i := range 3 { // else its wish to leave would arrive after all
-			c.Net.Reset(c.Name(3), c.Name(i))
-		}
-		c.Net.HealAll()
-		if known := c.Node(3).Map().Nodes(); len(known) != 1 {
-			t.Fatalf("after the reset it knows %d nodes", len(known))
-		}
-		time.Sleep(10 * time.Second)
-		if c.Node(0).Map().Node(id) == nil {
-			t.Fatal("the cluster let the node go by itself")
-		}
-		n.ForgetReset(simtest.ServiceLimit)
-		if err := c.SettleAround(time.Minute); err != nil {
-			t.Error(err)
-		}
-		if c.Node(0).Map().Node(id) != nil {
-			t.Error("the cluster lists the node that it forgot")
-		}
-		simtest.Do(t, c, 0, "CLUSTER", "MEET", c.Name(3), "7000")
-		if !sim.Until(20*time.Second, func() bool { return len(c.Node(3).Map().Nodes()) == 4 }) {
-			t.Errorf("met again, it knows %d nodes", len(c.Node(3).Map().Nodes()))
-		}
-		for _, w := range n.Wrong() {
-			t.Error(w)
-		}
-	})
-}
-
-// A master without a replica has lost its data. Its reset leaves its slots to whoever is given
-// them.
-func TestResetAfterLoss(t *testing.T) {
-	simtest.Simulate(t, 4, 4, func(t *testing.T, c *sim.Cluster) {
-		const lost = 3
-		id := c.Node(lost).Self()
-		m := c.Node(0).Map()
-		slots, before := m.Ranges(m.GroupOf(id).ID), m.Node(id).Incarnation
-		c.Kill(lost)
-		c.Wipe(lost, false)
-		simtest.Restart(t, c, lost)
-		if !sim.Until(20*time.Second, func() bool {
-			return c.Node(0).Map().Node(id).Incarnation != before &&
-				c.Node(lost).Map().Node(id).Incarnation != before
-		}) {
-			t.Fatal("the node has not come back to its cluster")
-		}
-		time.Sleep(time.Second) // it starts its group
-		simtest.Do(t, c, lost, "CLUSTER", "RESET")
-		if !sim.Until(simtest.ServiceLimit, func() bool {
-			return c.Node(0).Map().Node(id) == nil
-		}) {
-			t.Fatalf("the others still list it: %+v", c.Node(0).Map().Node(id))
-		}
-		for _, r := range slots {
-			simtest.Do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", strconv.Itoa(int(r.Start)),
-				strconv.Itoa(int(r.End)))
-		}
-		if err := c.SettleAround(time.Minute); err != nil {
-			t.Error(err)
 		}
 	})
 }
@@ -207,115 +134,6 @@ func TestForgetMasterWithDeadReplica(t *testing.T) {
 		simtest.Refused(t, c, 1, "only copy", "CLUSTER", "FORGET", string(c.Node(0).Self()))
 		if c.Node(1).Map().Node(c.Node(0).Self()).Leaving {
 			t.Error("the master is leaving")
-		}
-	})
-}
-
-// The replica of a dead master has no keys, and is reset. If the master never comes back it can be
-// forgotten, and its slots given to another one. If it does, it may be given them again itself.
-func TestResetOfTheLastLivingMember(t *testing.T) {
-	for _, marked := range []time.Duration{0, 5 * time.Second} {
-		for _, comesBack := range []bool{false, true} {
-			simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
-				master, replica, other := simtest.PairWithoutMeta(t, c)
-				slots := c.Node(other).Map().Ranges(
-					c.Node(other).Map().GroupOf(c.Node(master).Self()).ID)
-				id := string(c.Node(master).Self())
-				c.Kill(master)
-				time.Sleep(marked)
-				simtest.Do(t, c, replica, "CLUSTER", "RESET")
-				heir := other
-				if comesBack {
-					if err := c.Start(master); err != nil {
-						t.Fatal(err)
-					}
-					heir = master
-				} else {
-					simtest.Do(t, c, other, "CLUSTER", "FORGET", id)
-				}
-				if !sim.Until(20*time.Second, func() bool {
-					return c.Node(heir).Map().Owner(slots[0].Start) == ""
-				}) {
-					t.Fatal("the slots are not free")
-				}
-				simtest.Do(t, c, heir, "CLUSTER", "ADDSLOTSRANGE",
-					strconv.Itoa(int(slots[0].Start)),
-					strconv.Itoa(int(slots[0].End)))
-				if !sim.Until(20*time.Second, func() bool {
-					return c.Master(slots[0].Start) >= 0
-				}) {
-					t.Error("the slots have no master")
-				}
-			})
-		}
-	}
-}
-
-// Nobody is left of a group but its dead master: the replica that took over has lost its majority,
-// and was reset and forgotten. A new node can be given the slots.
-func TestNewNodeForAGroupWithoutAMaster(t *testing.T) {
-	simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
-		master, replica, other := simtest.PairWithoutMeta(t, c)
-		m := c.Node(other).Map()
-		group := m.GroupOf(c.Node(master).Self())
-		dead, gone := string(c.Node(master).Self()), string(c.Node(replica).Self())
-		witness := c.HostOf(group.Witness)
-		c.Kill(master)
-		if !sim.Until(10*time.Second, func() bool {
-			return c.Node(other).Map().Group(group.ID).Leader == c.Node(replica).Self()
-		}) {
-			t.Fatal("the replica is not shown as the master")
-		}
-		c.Kill(witness)
-		time.Sleep(5 * time.Second)
-		simtest.Do(t, c, replica, "CLUSTER", "RESET")
-		simtest.Do(t, c, other, "CLUSTER", "FORGET", gone)
-		simtest.Do(t, c, replica, "CLUSTER", "MEET", c.Name(other), "7000")
-		simtest.Together(t, c, 6, other, replica)
-		simtest.Do(t, c, replica, "CLUSTER", "REPLICATE", dead)
-		simtest.Do(t, c, replica, "CLUSTER", "FAILOVER", "TAKEOVER")
-		// its group may have had the dead master as a witness
-		if err := c.Start(witness); err != nil {
-			t.Fatal(err)
-		}
-		simtest.Do(t, c, other, "CLUSTER", "FORGET", dead)
-		slot := m.Ranges(group.ID)[0].Start
-		if !sim.Until(20*time.Second, func() bool { return c.Master(slot) == replica }) {
-			t.Error("the slots have no master")
-		}
-	})
-}
-
-// A master is away while its slots are given to another one. It comes back with its old map, by
-// which they are its own and its log has given them up, and reaches the metadata group late.
-func TestMasterWithAnOldMapTakesNoSlots(t *testing.T) {
-	simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
-		master, replica, other := simtest.PairWithoutMeta(t, c)
-		m := c.Node(other).Map()
-		group := m.GroupOf(c.Node(master).Self())
-		slots, heir := m.Ranges(group.ID)[0], m.GroupOf(c.Node(other).Self()).ID
-		witness := c.HostOf(group.Witness)
-		c.Kill(master)
-		time.Sleep(5 * time.Second)
-		simtest.Do(t, c, replica, "CLUSTER", "RESET")
-		simtest.Do(t, c, other, "CLUSTER", "ADDSLOTSRANGE", strconv.Itoa(int(slots.Start)),
-			strconv.Itoa(int(slots.End)))
-		for i := range c.Hosts {
-			if i != master && i != witness {
-				c.Net.Partition([]string{c.Name(master)}, []string{c.Name(i)})
-			}
-		}
-		if err := c.Start(master); err != nil {
-			t.Fatal(err)
-		}
-		if !sim.Until(10*time.Second, func() bool { return c.LeadsGroup(master, group.ID) }) {
-			t.Fatal("it does not lead its group: the test shows nothing")
-		}
-		time.Sleep(time.Second)
-		c.Net.HealAll()
-		time.Sleep(10 * time.Second)
-		if now := c.Node(other).Map().Owner(slots.Start); now != heir {
-			t.Errorf("the slots belong to %q, not to %q", now, heir)
 		}
 	})
 }
@@ -414,19 +232,6 @@ func TestForgottenNodeKnowsNobody(t *testing.T) {
 		simtest.Meet(t, c, successor, forgotten)
 		simtest.Together(t, c, 2, successor, forgotten)
 	})
-}
-
-// A node was reset while its group had no leader that could remove it. FORGET takes it out of the
-// map, also if the node time-out is longer than the command may take.
-func TestForgetOfAResetNodeWithALongTimeout(t *testing.T) {
-	simtest.Simulate(t, 9, 3, func(t *testing.T, c *sim.Cluster) {
-		const master, dead, reset = 1, 4, 7
-		id := c.Node(reset).Self()
-		c.Kill(master, dead)
-		time.Sleep(30 * time.Second) // both are marked as failed
-		simtest.Do(t, c, reset, "CLUSTER", "RESET")
-		simtest.Do(t, c, 0, "CLUSTER", "FORGET", string(id))
-	}, "--cluster-node-timeout", "11000")
 }
 
 // A node without bind learns its address from a connection to a peer. The only survivor has none

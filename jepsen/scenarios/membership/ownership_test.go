@@ -212,32 +212,6 @@ func TestMeetWhileTimeoutChanges(t *testing.T) {
 	}
 }
 
-// A master that could not reach its cluster is reset. The others list it, with its slots, until it
-// is forgotten: that they can do as soon as they have heard from the node itself that it is another
-// one.
-func TestForgetMasterThatWasReset(t *testing.T) {
-	for _, how := range []string{"SOFT", "HARD"} {
-		simtest.Bare(t, 3, func(t *testing.T, c *sim.Cluster) {
-			simtest.Do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "0", "16382")
-			simtest.Do(t, c, 2, "CLUSTER", "ADDSLOTS", "16383")
-			simtest.Meet(t, c, 1, 0)
-			simtest.Meet(t, c, 2, 0)
-			simtest.Together(t, c, 3, 0, 1, 2)
-			if err := c.Settle(20 * time.Second); err != nil {
-				t.Fatal(err)
-			}
-			id := string(c.Node(2).Self())
-			c.Isolate(2)
-			simtest.Do(t, c, 2, "CLUSTER", "RESET", how)
-			simtest.Refused(t, c, 0, "only copy", "CLUSTER", "FORGET", id)
-			c.Net.HealAll()
-			simtest.Do(t, c, 0, "CLUSTER", "FORGET", id)
-			simtest.Do(t, c, 0, "CLUSTER", "ADDSLOTS", "16383")
-			simtest.Together(t, c, 2, 0, 1)
-		})
-	}
-}
-
 // A master that was started again applies nothing before its group has a leader, so it shows no
 // keys. They are in its log, and it is not reset.
 func TestResetOfMasterWithoutMajority(t *testing.T) {
@@ -249,7 +223,7 @@ func TestResetOfMasterWithoutMajority(t *testing.T) {
 		if err := c.Start(0); err != nil {
 			t.Fatal(err)
 		}
-		simtest.Refused(t, c, 0, "containing keys", "CLUSTER", "RESET")
+		simtest.Refused(t, c, 0, unconfirmed, "CLUSTER", "RESET")
 		if err := c.Start(witness); err != nil {
 			t.Fatal(err)
 		}

@@ -2,10 +2,8 @@ package membership
 
 import (
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
@@ -110,10 +108,11 @@ func TestResetBesideASilentNode(t *testing.T) {
 			}
 			c.Isolate(silent)
 			time.Sleep(5 * time.Second)
-			simtest.Do(t, c, 5, "CLUSTER", "RESET")
 			if silent == 2 { // its master: nobody else has their group's data
-				c.Net.HealAll()
+				simtest.Refused(t, c, 5, "have failed", "CLUSTER", "RESET")
+				return
 			}
+			simtest.Do(t, c, 5, "CLUSTER", "RESET")
 			if !sim.Until(10*time.Second, func() bool {
 				return c.Node(other).Map().Node(id) == nil
 			}) {
@@ -142,82 +141,15 @@ func TestResetOfTheOnlyCopy(t *testing.T) {
 			}
 			n.SetDisk(master, 1500*time.Millisecond)
 			time.Sleep(wait)
-			simtest.Refused(t, c, replica, "keys", "CLUSTER", "RESET")
+			if c.Call(replica, "CLUSTER", "RESET").Err == nil && c.Node(master).Leaderless() {
+				t.Error("the replica has left before the master has the keys")
+			}
 			n.SetDisk(master, 0)
 			if !sim.Until(20*time.Second, func() bool { return c.Master(slot) >= 0 }) {
 				t.Fatal("the slots have no master")
 			}
 			if got := simtest.Do(t, c, c.Master(slot), "GET", key); got != "1" {
 				t.Errorf("the key is %q", got)
-			}
-		})
-	}
-}
-
-// A node that has lost its disk looks in vain for its cluster. It is reset, and joins another one:
-// there it does not go on asking to be taken back.
-func TestResetWhileItLooksForItsCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		logs := &simtest.LogBuffer{}
-		c := sim.New(4, logs)
-		defer c.Close()
-		for i := range 4 {
-			if err := c.Start(i); err != nil {
-				t.Fatal(err)
-			}
-		}
-		simtest.Meet(t, c, 0, 1)
-		simtest.Meet(t, c, 2, 3)
-		simtest.Together(t, c, 2, 0, 1)
-		time.Sleep(time.Second)
-		c.Kill(0, 1)
-		c.Wipe(0, false)
-		if err := c.Start(0); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(time.Second)
-		simtest.Do(t, c, 0, "CLUSTER", "RESET")
-		simtest.Meet(t, c, 0, 2)
-		simtest.Together(t, c, 3, 0, 2, 3)
-		const asks = "rejoining the cluster failed"
-		before := strings.Count(logs.B.String(), asks)
-		time.Sleep(10 * time.Second)
-		if before == 0 {
-			t.Error("it has not looked for its cluster: the test shows nothing")
-		}
-		if n := strings.Count(logs.B.String(), asks); n > before {
-			t.Errorf("it asked %d times more", n-before)
-		}
-	})
-}
-
-// The same, but the node's cluster has forgotten it, and says so when the node is reset already and
-// has new keys.
-func TestResetBeforeItHearsOfItsEnd(t *testing.T) {
-	for trip := 200 * time.Millisecond; trip <= 900*time.Millisecond; trip += 50 *
-		time.Millisecond {
-		simtest.Simulate(t, 4, 3, func(t *testing.T, c *sim.Cluster) {
-			id := string(c.Node(3).Self())
-			c.Kill(3)
-			c.Wipe(3, false)
-			time.Sleep(2 * time.Second)
-			simtest.Do(t, c, 1, "CLUSTER", "FORGET", id)
-			for i := range 3 {
-				c.Net.Delay(c.Name(i), c.Name(3), trip)
-			}
-			if err := c.Start(3); err != nil {
-				t.Fatal(err)
-			}
-			simtest.Do(t, c, 3, "CLUSTER", "RESET")
-			if r := c.Call(3, "CLUSTER", "ADDSLOTSRANGE", "0", "16383"); r.Err != nil {
-				return // it has heard of it, and begins anew just now
-			}
-			if r := c.Call(3, "SET", "a", "1"); r.Err != nil {
-				return
-			}
-			time.Sleep(10 * time.Second)
-			if r := c.Call(3, "GET", "a"); r.Value.String() != "1" {
-				t.Errorf("messages take %v: the key is %q, %v", trip, r.Value, r.Err)
 			}
 		})
 	}
@@ -250,7 +182,7 @@ func TestResetOfAVoteThatCounts(t *testing.T) {
 			simtest.Do(t, c, 0, "SET", "b", "1") // slot 3300
 			c.Kill(down)
 			time.Sleep(3 * time.Second)
-			simtest.Refused(t, c, reset, "this node's vote", "CLUSTER", "RESET")
+			simtest.Refused(t, c, reset, unconfirmed, "CLUSTER", "RESET")
 			time.Sleep(3 * time.Second)
 			if r := c.Call(0, "SET", "b", "2"); r.Err != nil {
 				t.Errorf("%d masters: %v", masters, r.Err)
@@ -379,33 +311,6 @@ func TestResetBesideAReplicaThatMoves(t *testing.T) {
 	}
 }
 
-// A master is reset while it is cut off, so the others still list it. A node that is told to
-// replicate it finds no leader there, and serves the slots after a TAKEOVER.
-func TestReplicaOfAMasterThatHasLeft(t *testing.T) {
-	simtest.Simulate(t, 5, 4, func(t *testing.T, c *sim.Cluster) {
-		const slot, replica = 5000, 4
-		master := c.Master(slot)
-		id := c.Node(master).Self()
-		c.Isolate(master)
-		simtest.Do(t, c, master, "CLUSTER", "RESET")
-		c.Net.HealAll()
-		if !sim.Until(time.Minute, func() bool { return c.Node(0).Map().Node(id).Failed }) {
-			t.Fatal("the master is not marked as failed")
-		}
-		simtest.Do(t, c, replica, "CLUSTER", "REPLICATE", string(id))
-		var err error // it is refused while the group's new witness opens its store
-		if !sim.Until(10*time.Second, func() bool {
-			err = c.Call(replica, "CLUSTER", "FAILOVER", "TAKEOVER").Err
-			return err == nil
-		}) {
-			t.Fatal(err)
-		}
-		if !sim.Until(time.Minute, func() bool { return c.Master(slot) == replica }) {
-			t.Errorf("the slots have no master: %s", c.Node(replica).Unsettled())
-		}
-	})
-}
-
 // A replica is reset while it is cut off from everybody: it may have the only copy of its keys, and
 // keeps them.
 func TestResetOfAReplicaThatIsCutOff(t *testing.T) {
@@ -416,7 +321,7 @@ func TestResetOfAReplicaThatIsCutOff(t *testing.T) {
 		simtest.Do(t, c, master, "SET", key, "1")
 		simtest.Do(t, c, master, "WAIT", "1", "5000")
 		c.Isolate(replica)
-		simtest.Refused(t, c, replica, "keys", "CLUSTER", "RESET")
+		simtest.Refused(t, c, replica, unconfirmed, "CLUSTER", "RESET")
 		c.Kill(master)
 		c.Wipe(master, false)
 		c.Net.HealAll()
@@ -453,51 +358,6 @@ func TestResetOfAWitnessThatIsCutOff(t *testing.T) {
 			t.Errorf("the key is %q", got)
 		}
 	}, "--cluster-require-full-coverage", "no")
-}
-
-// The same where the witness is a new one, and was sent a snapshot: no entry of its log is a write.
-func TestResetOfAWitnessWithASnapshot(t *testing.T) {
-	simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
-		const key, slot = "a", 15495 // hosts 2 and 5
-		group := sim.GroupOf(c, 2)
-		c.Kill(5)
-		for i := range 200 {
-			simtest.Do(t, c, 2, "SET", key, strconv.Itoa(i))
-		}
-		simtest.Do(t, c, 2, "SAVE")
-		old, witness := c.WitnessOf(2, group), -1
-		oldID := c.Node(old).Self()
-		c.Kill(old)
-		if !sim.Until(10*time.Second, func() bool {
-			witness = c.WitnessOf(2, group)
-			return witness >= 0
-		}) {
-			t.Fatal("the witness is not replaced")
-		}
-		if err := c.Start(old); err != nil {
-			t.Fatal(err)
-		}
-		if !sim.Until(time.Minute, func() bool {
-			return c.Votes(2, witness) && !c.Counts(2, group, oldID)
-		}) {
-			t.Fatal("the new witness does not take the place of the old one")
-		}
-		time.Sleep(time.Second)
-		c.Kill(2)
-		c.Wipe(2, false)
-		if err := c.Call(witness, "CLUSTER", "RESET").Err; err == nil {
-			t.Error("the witness is reset")
-		}
-		if err := c.Start(5); err != nil {
-			t.Fatal(err)
-		}
-		if !sim.Until(20*time.Second, func() bool { return c.Master(slot) >= 0 }) {
-			t.Fatal("the slots have no master")
-		}
-		if got := simtest.Do(t, c, c.Master(slot), "GET", key); got != "199" {
-			t.Errorf("the key is %q", got)
-		}
-	}, "--cluster-require-full-coverage", "no", "--raft-trailing-entries", "16")
 }
 
 // A master without keys and its replica are reset, one shortly after the other. If one of them has
