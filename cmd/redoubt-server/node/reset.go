@@ -34,8 +34,8 @@ const (
 // Errors of CLUSTER RESET.
 var (
 	errKeysInside = replyError(cluster.ErrResetKeys)
-	errResetLast  = replyError("ERR the cluster cannot confirm the removal of this node, as all " +
-		"other nodes with its data have failed, so it stays until they are forgotten" + resetWayOut)
+	errResetLast  = replyError("ERR the cluster cannot confirm the removal of this node, as those " +
+		"that would take its place have failed, so it stays until they are forgotten" + resetWayOut)
 	// ErrCannotLeave is returned before anything has changed.
 	ErrCannotLeave = replyError("ERR the cluster cannot confirm the removal of this node, as the " +
 		"metadata group or one of its other groups has no leader, so it stays" + resetWayOut)
@@ -88,10 +88,12 @@ func (ms *membership) checkReset(ctx context.Context) error {
 	if me == nil || ms.identity.Resetting() {
 		return nil
 	}
+	otherIsUp := func(n *slotmap.Node) bool { return n != me && isUp(n) }
 	switch group := m.Group(me.Group); {
 	case masterOf(group) == me.ID && !me.Leaving && own != nil && own.Machine().Keys() > 0:
 		return errKeysInside
-	case group != nil && m.OthersFailed(group, me.ID), isLastFormerMember(m, me):
+	case group != nil && m.OthersFailed(group, me.ID), isLastFormerMember(m, me),
+		len(m.Nodes()) > 1 && !slices.ContainsFunc(m.Nodes(), otherIsUp):
 		return errResetLast
 	}
 	ms.awaitWitnessRemoved(ctx, me.ID)

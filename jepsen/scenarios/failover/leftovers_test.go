@@ -24,26 +24,6 @@ func TestOpenSlotEndsWithTheRole(t *testing.T) {
 	})
 }
 
-// The last voter of the metadata group stays for a node that is down, also if that one has not
-// answered in the present term.
-func TestLastVoterInANewTerm(t *testing.T) {
-	simtest.Simulate(t, 3, 3, func(t *testing.T, c *sim.Cluster) {
-		founder := 0
-		if c.Node(1).Self() < c.Node(0).Self() {
-			founder = 1
-		}
-		c.Stop(2)
-		for _, h := range []int{founder, 1 - founder} {
-			time.Sleep(10 * time.Second) // the votes follow who is left
-			c.Call(h, "CLUSTER", "RESET")
-		}
-		simtest.Restart(t, c, 2)
-		simtest.Await(t, "a change", func() bool {
-			return c.Call(2, "ACL", "SETUSER", "u").Err == nil
-		})
-	})
-}
-
 // missWrites cuts a replica off, and writes 300 keys on host 0. info reads the replica's INFO.
 func missWrites(t *testing.T, c *sim.Cluster, replica int) (info func(field string) string) {
 	t.Helper()

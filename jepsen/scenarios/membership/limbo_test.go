@@ -297,6 +297,9 @@ func TestContactEndsItsCluster(t *testing.T) {
 				return
 			}
 			waited++
+			if id := c.Node(joiner).Self(); c.Node(contact).Map().Node(id) != nil {
+				simtest.Do(t, c, contact, "CLUSTER", "FORGET", string(id))
+			}
 			simtest.Do(t, c, contact, "CLUSTER", "RESET")
 			c.Net.HealAll()
 			simtest.Together(t, c, 2, joiner, contact)

@@ -595,17 +595,14 @@ func TestNoRedirectionToADeadMaster(t *testing.T) {
 	})
 }
 
-// RESET cannot tell the metadata leader, and says so. What it advises works.
+// RESET reaches the metadata leader through another node.
 func TestResetBehindACutLink(t *testing.T) {
 	simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
 		s := simtest.ShardWithoutMetaLeader(t, c)
 		cutFromMetaLeader(c, s.Replica)
 		defer c.Net.HealAll()
-		simtest.Refused(t, c, s.Replica, "it stays", "CLUSTER", "RESET")
-		simtest.Do(t, c, s.Master, "CLUSTER", "FORGET", string(c.Node(s.Replica).Self()))
-		simtest.Await(t, "it begins anew", func() bool {
-			return len(c.Node(s.Replica).Map().Nodes()) == 1
-		})
+		simtest.Do(t, c, s.Replica, "CLUSTER", "RESET")
+		simtest.Together(t, c, 5, c.AllBut(s.Replica)...)
 	})
 }
 

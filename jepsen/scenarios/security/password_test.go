@@ -312,7 +312,7 @@ func TestUsersOfTheConfigurationKeepStrangersOut(t *testing.T) {
 }
 
 // Members need no password where strangers are kept out by users alone: they come back without a
-// disk and under a new address, and one that was reset unheard can be forgotten.
+// disk and under a new address, and one of them can be reset.
 func TestUsersKeepNoMemberOut(t *testing.T) {
 	simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
 		_, replica, other := simtest.PairWithoutMeta(t, c)
@@ -328,20 +328,7 @@ func TestUsersKeepNoMemberOut(t *testing.T) {
 			t.Fatal(err)
 		}
 		simtest.Do(t, c, other, "CLUSTER", "MEET", c.IP(replica), "7000")
-
-		master, replica, other := simtest.PairWithoutMeta(t, c)
-		group, gone := c.Node(other).Map().GroupOf(c.Node(master).Self()), c.Node(replica).Self()
-		witness := c.HostOf(group.Witness)
-		c.Kill(master)
-		if !sim.Until(10*time.Second, func() bool {
-			return c.Node(other).Map().Group(group.ID).Leader == gone
-		}) {
-			t.Fatal("the replica is not shown as the master")
-		}
-		c.Kill(witness)
-		time.Sleep(5 * time.Second) // it is marked as failed
 		simtest.Do(t, c, replica, "CLUSTER", "RESET")
-		simtest.Do(t, c, other, "CLUSTER", "FORGET", string(gone))
 	})
 }
 

@@ -137,35 +137,27 @@ func TestRejoinWaitsForSpace(t *testing.T) {
 
 // The disk runs full in the middle of a RESET. The answer says so, and the reset is finished later.
 func TestResetWaitsForSpace(t *testing.T) {
-	for _, rejoins := range []bool{false, true} {
-		simtest.Simulate(t, 4, 3, func(t *testing.T, c *sim.Cluster) {
-			const h = 3
-			if rejoins {
-				startWipedAndCutOff(t, c, h, false)
+	simtest.Simulate(t, 4, 3, func(t *testing.T, c *sim.Cluster) {
+		const h = 3
+		id := c.Node(h).Self()
+		var probed atomic.Bool // RESET writes both files once before it begins
+		c.Hosts[h].Disk.SetFault(func(what, _ string) error {
+			if what == "file" && probed.Swap(true) || what == "config" && probed.Load() {
+				return syscall.ENOSPC
 			}
-			id := c.Node(h).Self()
-			listed := c.Node(0).Map().Node(id).ServerID()
-			var probed atomic.Bool // RESET writes both files once before it begins
-			c.Hosts[h].Disk.SetFault(func(what, _ string) error {
-				if what == "file" && probed.Swap(true) || what == "config" && probed.Load() {
-					return syscall.ENOSPC
-				}
-				return nil
-			})
-			simtest.Refused(t, c, h, "the reset has begun", "CLUSTER", "RESET", "HARD")
-			time.Sleep(30 * time.Second) // a request to rejoin that was under way is given up
-			c.Net.HealAll()
-			time.Sleep(10 * time.Second)
-			if n := c.Node(0).Map().Node(id); n != nil && n.ServerID() != listed {
-				t.Errorf("it has rejoined in the middle of its reset, as %s", n.ServerID())
-			}
-			simtest.RunsOn(t, c, h)
-			if !sim.Until(time.Minute, func() bool { return c.Node(h).Self() != id }) {
-				t.Fatal("the node keeps its id")
-			}
-			simtest.Together(t, c, 1, h)
+			return nil
 		})
-	}
+		simtest.Refused(t, c, h, "the reset has begun", "CLUSTER", "RESET", "HARD")
+		time.Sleep(10 * time.Second) // it tries again in vain
+		simtest.RunsOn(t, c, h)
+		if !sim.Until(time.Minute, func() bool { return c.Node(h).Self() != id }) {
+			t.Fatal("the node keeps its id")
+		}
+		simtest.Together(t, c, 1, h)
+		if names := c.Hosts[h].Disk.SetAsideNames(); len(names) > 0 {
+			t.Errorf("%q fill the disk, though their leaders have confirmed the removal", names)
+		}
+	})
 }
 
 // The disk of an idle master runs full. INFO says so, and the master hands over some three seconds

@@ -1,0 +1,57 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// giveBack unassigns slots that this node's group owns in m, for DELSLOTS and RESET. The group
+// releases them first, all or none, if they are empty, and then the map follows. The errors are for
+// the client.
+func (ms *membership) giveBack(ctx context.Context, m *slotmap.Map, ranges []slotmap.Range) error {
+	mine := ms.topology.myGroup(m)
+	if ms.shard.hasMissedSteps(ctx, mine) {
+		return errMissedSteps
+	}
+	begun, err := ms.changeForClient(ctx, m.GiveBack(mine, ranges))
+	if errors.Is(err, errChanging) {
+		return ms.joiningError()
+	} else if err != nil {
+		return clientError(err)
+	}
+	for s := range slotmap.SlotsOf(ranges) {
+		if owner := begun.Owner(s); owner != "" && owner != mine { // this node's map was old
+			return othersSlot(s)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	if !ms.until(ctx, func() bool { return handoversEnded(begun, ms.topology.Map(), ranges) }) {
+		return errTimedOut
+	}
+	for s := range slotmap.SlotsOf(ranges) { // some may have been in an earlier hand-over
+		if ms.topology.Map().Owner(s) == mine {
+			return errSlotsInUse
+		}
+	}
+	return nil
+}
+
+// othersSlot is the answer to DELSLOTS of a slot that this node's group does not own.
+func othersSlot(slot uint16) error {
+	return fmt.Errorf("ERR Slot %d is owned by another node: send CLUSTER DELSLOTS to it", slot)
+}
+
+// handoversEnded reports whether none of the hand-overs in the first map is still under way in the
+// second.
+func handoversEnded(begun, now *slotmap.Map, ranges []slotmap.Range) bool {
+	for s := range slotmap.SlotsOf(ranges) {
+		if h := begun.HandoffEpoch(s); h != 0 && now.HandoffEpoch(s) == h {
+			return false
+		}
+	}
+	return true
+}
