@@ -108,7 +108,7 @@ func (o *ownership) step() {
 		o.change(slotmap.BeginHandoff(slots, g.id))
 	case 3:
 		o.change(slotmap.CancelHandoff(slots, 0))
-	case 4: // a node that is to be reset, and is started again before it was
+	case 4: // a node of release 0.2.0 that is to be reset, and is started again before it was
 		if o.rng.IntN(5) == 0 {
 			o.note("%s gives up", g.id)
 			changes := planGivingUp(o.maps[o.known()], g.id, g.machine)
@@ -233,4 +233,18 @@ func (o *ownership) check() {
 			o.t.Errorf("%s answers %q, and %q was acknowledged last", g.id, w.Bytes(), want)
 		}
 	}
+}
+
+// planGivingUp shuts every slot that the group serves, or would by this map, as RESET does in
+// release 0.2.0.
+func planGivingUp(m *slotmap.Map, id slotmap.GroupID, machine gateView) (changes []fsm.GateChange) {
+	for s := range slotmap.SlotCount {
+		slot := uint16(s)
+		gate, at := machine.Gate(slot)
+		if gate != fsm.GateNone || m.Owner(slot) == id {
+			epoch := max(at, m.SlotEpoch(slot), m.HandoffEpoch(slot))
+			changes = appendChange(changes, slot, fsm.GateChange{Epoch: epoch, IfEmpty: true})
+		}
+	}
+	return changes
 }
