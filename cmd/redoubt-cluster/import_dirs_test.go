@@ -7,7 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -131,6 +133,59 @@ func TestImportDirectories(t *testing.T) {
 			t.Errorf("%d keys were loaded", n)
 		}
 	})
+}
+
+// A replica is forgotten while it is down, and its master is lost. It returns and begins anew, and
+// the import gives it back the keys that it has set aside, while it runs.
+func TestImportSetAside(t *testing.T) {
+	server, err := proc.Build(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := proc.New(server, t.TempDir(), 3, "--cluster-node-timeout", "1000")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	const replica, master, third = 0, 1, 2
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	soon := func(node int, want string, words ...string) {
+		t.Helper()
+		var got string
+		if !proc.Until(time.Minute, func() bool {
+			got = c.Call(node, words...).Value.String()
+			return strings.Contains(got, want)
+		}) {
+			t.Fatalf("%q is answered %q", words, got)
+		}
+	}
+	id := func(node int) string { return c.Call(node, "CLUSTER", "MYID").Value.String() }
+	must(errors.Join(c.Start(replica), c.Start(master), c.Start(third)))
+	soon(master, "OK", "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+	for _, node := range []int{replica, third} {
+		soon(node, "OK", "CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(c.Port(master)))
+	}
+	soon(replica, "OK", "CLUSTER", "REPLICATE", id(master))
+	soon(master, "OK", "SET", "k", "the last copy")
+	soon(replica, "1", "DBSIZE")
+	must(c.Settle(time.Minute))
+	forgotten := id(replica)
+	must(c.Signal(replica, syscall.SIGKILL))
+	soon(third, "OK", "CLUSTER", "FORGET", forgotten)
+	must(c.Signal(master, syscall.SIGKILL))
+	must(c.Start(replica))
+	soon(replica, "raft_set_aside_stores:1", "INFO", "raft")
+
+	soon(replica, "OK", "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
+	aside := filepath.Join(c.DataDir(replica), "set-aside")
+	imports(t, c, "was set aside", aside)
+	imports(t, c, "", aside, "--salvage")
+	soon(replica, "the last copy", "GET", "k")
 }
 
 // loneNode starts a node that serves all slots.

@@ -133,7 +133,7 @@ func TestPortionWithoutToken(t *testing.T) {
 	}
 }
 
-// Without a password for nodes, anybody at a failed master's address answers askWho. Decoded, a
+// Without a password for nodes, anybody at an address that MEET names may answer. Decoded, a
 // long answer would take thirty times its size.
 func TestLongNodeInfoIsRefused(t *testing.T) {
 	for peers, taken := range map[string]bool{
@@ -143,7 +143,7 @@ func TestLongNodeInfoIsRefused(t *testing.T) {
 		call := func(context.Context, string, string, []byte) ([]byte, error) {
 			return []byte(`{"peers":[` + peers + `""]}`), nil
 		}
-		if _, err := callForInfo(t.Context(), call, "a:17000", methodWho); (err == nil) != taken {
+		if _, err := callForInfo(t.Context(), call, "a:17000", methodNodeInfo); (err == nil) != taken {
 			t.Errorf("an answer of %d bytes: %v", len(peers), err)
 		}
 	}

@@ -60,7 +60,7 @@ func doAs(t *testing.T, c *sim.Cluster, i int, words ...string) {
 }
 
 // Whoever listens at a failed master's address gets nothing to check guesses of the password
-// against. The listener here has the password, so it can tell a proof of it.
+// against, not even from FORGET or RESET. The listener has the password, so it can tell a proof.
 func TestFailedMastersAddressGetsNoPassword(t *testing.T) {
 	simtest.Simulate(t, 3, 3, func(t *testing.T, c *sim.Cluster) {
 		c.Kill(0)
@@ -81,6 +81,8 @@ func TestFailedMastersAddressGetsNoPassword(t *testing.T) {
 		}
 		defer listener.Close()
 		time.Sleep(20 * time.Second) // the master is marked, and its address was asked
+		simtest.Refused(t, c, 1, "only copy", "CLUSTER", "FORGET", string(c.ID(0)))
+		simtest.Do(t, c, 2, "CLUSTER", "RESET")
 		if n := proofs.Load(); n > 0 {
 			t.Errorf("the password was proved %d times", n)
 		}
