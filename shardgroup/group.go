@@ -74,9 +74,6 @@ type Options struct {
 	Clock           func() int64           // the wall clock in ms since 1970, nil: time.Now
 	MigrationBytes  func() int64           // of migrations, in a second; 0, nil: no limit
 	Newest          slotmap.Level          // the highest that this node knows; 0: the build's
-
-	// Where the log of an older generation ends that the node still has; see lastPosition.
-	OlderLast Position
 }
 
 // Group is this node's member of one data group.
@@ -237,11 +234,9 @@ func (g *Group) Close() error {
 	close(g.stop)
 	g.syncs.close()
 	g.EndScripts()
-	g.keepAnsweringLast()
 	g.unhandle()
 	g.copying.close()
 	err := g.replica.Shutdown()
-	g.keepAnsweringLast() // the log may have grown
 	g.wg.Wait()
 	if g.member != nil {
 		g.member.drop() // the member may be opened anew while this Group is still referenced

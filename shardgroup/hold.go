@@ -75,12 +75,6 @@ func (g *Group) askProgress(ctx context.Context, id string) (p progress) {
 	return p
 }
 
-// HasPassedHold asks another member whether it has applied the entry at which this one is held.
-func (g *Group) HasPassedHold(ctx context.Context, serverID string) bool {
-	return g.Held() != 0 && !slotmap.IsWitnessID(serverID) &&
-		g.askProgress(ctx, serverID).Applied >= g.Held()
-}
-
 // watchHold waits until this member is held, and then tries to end the hold.
 func (g *Group) watchHold() {
 	select {

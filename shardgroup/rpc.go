@@ -23,7 +23,6 @@ func (g *Group) handlers() map[string]bus.Handler {
 		roomMethod:      g.serveRoom,
 		"samples":       g.serveSamples,
 		"diverged":      g.serveDiverged,
-		"last":          g.serveLast,
 		progressMethod:  g.serveProgress,
 		"copy":          g.serveCopy,
 
@@ -32,7 +31,6 @@ func (g *Group) handlers() map[string]bus.Handler {
 		syncMethod:    g.serveSync,
 		exportMethod:  g.serveExport,
 		prepareMethod: g.servePrepare,
-		canCopyMethod: g.serveCanCopy,
 		commitsMethod: g.serveCommits,
 
 		installsMethod: g.serveInstalls,
@@ -40,7 +38,6 @@ func (g *Group) handlers() map[string]bus.Handler {
 }
 
 func (g *Group) handle() {
-	g.dep.Bus.Unhandle(g.method(endedMethod)) // it may have been closed before: keepAnsweringLast
 	for name, h := range g.handlers() {
 		g.dep.Bus.Handle(g.method(name), h)
 	}

@@ -318,60 +318,6 @@ func ReplaceLog(store *persistence.GroupStore, about []byte, file io.Reader) err
 	return emptyLog(store.Log)
 }
 
-// HasEntriesAfter reports whether this log has all entries that another one lacks, which ends at
-// last. Then EntriesAfter needs no snapshot for that member.
-func (r *Replica) HasEntriesAfter(last Entry) bool {
-	first, err := r.entries.FirstIndex()
-	term, found := r.termOf(last.Index)
-	return err == nil && (first == 1 || found && term == last.Term)
-}
-
-// First is the first entry of this log, zero if it is empty.
-func (r *Replica) First() Entry {
-	first, err := r.entries.FirstIndex()
-	if term, found := r.termOf(first); err == nil && found {
-		return Entry{first, term}
-	}
-	return Entry{}
-}
-
-// Covers reports whether this member has an entry in its log, or a snapshot that goes beyond it.
-// Then a log that begins with that entry can continue this one, perhaps after DropLast.
-func (r *Replica) Covers(e Entry) bool {
-	term, found := r.termOf(e.Index)
-	return e.Index > 0 && (e.Index < r.SnapshotIndex() || found && term == e.Term)
-}
-
-// WitnessLog says where the log of a witness ends.
-type WitnessLog struct {
-	ID   string `json:"id"` // the witness's server id
-	Last Entry  `json:"last"`
-}
-
-func keyWitnessLog() []byte { return []byte("WitnessLog") }
-
-// RecordWitness writes to disk that a witness's log is to be copied into this member's, when both
-// are closed.
-func (r *Replica) RecordWitness(w WitnessLog) error {
-	b, err := json.Marshal(w)
-	if err != nil {
-		return err
-	}
-	return r.stable.Set(keyWitnessLog(), b)
-}
-
-// RecordedWitness returns what RecordWitness has written to a store, the zero value if nothing.
-func RecordedWitness(store *persistence.GroupStore) (w WitnessLog, err error) {
-	b, err := store.Stable.Get(keyWitnessLog())
-	if isNotFound(err) {
-		return WitnessLog{}, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(b, &w)
-	}
-	return w, err
-}
-
 // readOnlyLog keeps the library from truncating the old log.
 type readOnlyLog struct{ raft.LogStore }
 

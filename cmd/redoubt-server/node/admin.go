@@ -404,3 +404,18 @@ func (ad *admin) WriteConfigFile(content []byte) error {
 	}
 	return nil
 }
+
+// leaderlessFormer looks for a group without a leader that this node has moved away from, and whose
+// data it still has; nil if there is none. REPLICATE cannot prevent that case: the others may die
+// while it is carried out.
+func (ad *admin) leaderlessFormer(m *slotmap.Map) *slotmap.Group {
+	for _, g := range ad.groups.running(nil) {
+		group := m.Group(g.ID())
+		if group != nil && group.ID != ad.topology.myGroup(m) && !g.Witness() && g.Leader() == "" {
+			return group
+		}
+	}
+	return nil
+}
+
+var errNoData = replyError("ERR this node holds no data of a group")

@@ -213,10 +213,8 @@ func (gs *groups) wipe(hard bool, removals map[*shardgroup.Group]removal) error 
 	}
 	for s, g := range gs.open {
 		proofs[s.store()] = removals[g].proof(g)
-		gs.stopGroup(s)   // keep the data until the config file has the new identity
-		gs.noteDropped(s) // closing it may have left an answer for a TAKEOVER
+		gs.stopGroup(s) // keep the data until the config file has the new identity
 	}
-	gs.witnesses.removeAll()
 	last := gs.topology.Map() // may list only this node while the others are still voters
 	ended := gs.lastVoter() || len(last.Nodes()) == 1 && last.Node(gs.topology.Self()) != nil
 	proofs[metaStore(last)] = identity.Proof{Confirmed: last.Node(gs.topology.Self()) == nil}
@@ -224,9 +222,7 @@ func (gs *groups) wipe(hard bool, removals map[*shardgroup.Group]removal) error 
 	if err := gs.identity.BeginAnew(hard, ended, last.Users(), proofs); err != nil {
 		return err
 	}
-	for s := range gs.older {
-		gs.noteDropped(s)
-	}
+	clear(gs.shelved)
 	gs.absent = nil
 	clear(gs.undeleted)
 	gs.addresses.forgetHost()

@@ -16,18 +16,11 @@ import (
 // Failover implements CLUSTER FAILOVER: leadership is handed to this node.
 func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error {
 	g := ad.shard.group.Load()
-	if g == nil && mode == cluster.FailoverTakeover {
-		self := ad.topology.Self()
-		if own := ad.topology.Map().GroupOf(self); own != nil && own.Origin == self && own.Leader == "" {
-			return errRebuilds
-		}
-		return ad.refuseTakeover(errNoGroup) // it has just started, or is being forgotten
-	}
 	if g == nil || g.Leading() && g.Held() == 0 {
 		return replyError(cluster.ErrFailoverMaster)
 	}
 	if mode == cluster.FailoverTakeover {
-		return ad.takeover(ctx, g)
+		return replyError("ERR TAKEOVER is not available")
 	}
 	if mode == cluster.FailoverGraceful && ad.groups.awaitLeader(ctx, g) == ad.topology.Self() {
 		if g.Replica().Stalled() { // Raft stands still, and names this node whoever leads by now

@@ -103,30 +103,21 @@ type groups struct {
 	events    *fsm.Events // likewise
 
 	changing  busy                            // one change of cluster at a time
-	asking    busy                            // an origin asks for the longest log, or yields
 	reporting busy                            // reportDiskFull is changing the map
 	rules     atomic.Pointer[fsm.MemoryRules] // for maxmemory
 	restarts  atomic.Int32                    // calls of restartMembers that are not over
-	deleting  atomic.Pointer[memberKey]       // the member that stopGroup is removing
 	setAside  atomic.Pointer[setAsideSize]    // see measureSetAside
 	links     followerLinks
-
-	witnesses       closedWitnesses // those of older, for the origin of a TAKEOVER
-	witnessesListed atomic.Bool     // witnesses has those that were on the disk at the start
 
 	// sorted has the members of open, by id. It is replaced under mu, and may be read without it.
 	sorted atomic.Pointer[[]*shardgroup.Group]
 
 	mu            lock // guards what follows, the topology's member, and changes of cluster
 	open          map[memberKey]*shardgroup.Group
-	older         map[memberKey]bool // stores of older generations still kept: takeover.go
+	shelved       map[memberKey]bool // closed stores of other generations than the map's
 	wasOpen       []memberKey        // since the start: see replica.Options.RetryHeld
 	formerStarted bool               // all former members were started, except absent ones
 	absent        []memberKey        // stored members of groups that the map did not have at the start
-	mayBegin      memberKey          // the generation that may begin here: no other log is longer
-	wasEmpty      memberKey          // the generation whose origin this node became with no keys
-	warnedOfWait  time.Time          // when the log last said that a TAKEOVER waits for a node
-	originRetry   originRetry        // of a TAKEOVER that waits for a member with the keys
 	closing       bool
 	hasOldMap     bool       // see awaitsNewerMap
 	lacksSpace    bool       // something could not be started or written since the disk is full
@@ -140,7 +131,6 @@ func (gs *groups) close() {
 	gs.mu.lock()
 	defer gs.mu.unlock()
 	gs.closing = true
-	gs.witnesses.removeAll()
 	for s := range gs.open {
 		gs.stopGroup(s)
 	}
@@ -208,37 +198,29 @@ func (gs *groups) reconcile() (settled bool) {
 		}
 	}
 	if me.IsReplacedIn(m) {
-		return false // the map's roles, such as the origin of a TAKEOVER, are the successor's
+		return false // the map's roles are the successor's
 	}
 	if gs.awaitsNewerMap(m) {
 		return false
 	}
 	gs.retryDeletions(m)
-	gs.resumeOlder(m)
-	kept := make(map[slotmap.GroupID]bool) // groups that are not rebuilt, or not yet
-	lacksSpace, err := gs.startFormerMembers(m, kept)
+	gs.unshelve(m)
+	lacksSpace, err := gs.startFormerMembers(m)
 	if err != nil {
 		gs.fail(err)
 		return false
 	}
-	gs.witnessesListed.Store(true)
 	for s, g := range gs.open {
 		switch {
-		case gs.keepsOlder(m, s, g):
-			kept[s.group] = true
 		case s.generation < generationOf(m, s.group):
 			gs.stopGroup(s)
-			gs.older[s] = true
-			gs.witnesses.add(s)
+			gs.shelved[s] = true
 		case removals[g].stillValid(g) && !gs.isListed(m, g):
 			gs.removeMember(s, removals[g].proof(g))
 		}
 	}
 	for _, s := range gs.missing(m) {
-		if kept[s.group] {
-			continue
-		}
-		waits, err := gs.tryStart(m, s)
+		waits, err := gs.tryStart(s)
 		if err != nil {
 			gs.fail(err)
 			return false
@@ -250,7 +232,7 @@ func (gs *groups) reconcile() (settled bool) {
 	}
 	gs.formerStarted = !lacksSpace // a member waiting for space may become a former member
 	gs.useOwnGroup(m)
-	return gs.dropOlder(m) && len(removals)+len(kept) == 0 && !lacksSpace
+	return gs.dropOlder(m) && len(removals) == 0 && !lacksSpace
 }
 
 // missing lists the members that a map wants here and that do not run, witnesses first: their
@@ -261,9 +243,9 @@ func (gs *groups) missing(m *slotmap.Map) []memberKey {
 	self := gs.identity.Record().Node
 	for _, g := range m.Groups() {
 		role := roleOf(m, self, g.ID)
-		s := memberKey{g.ID, role, gs.latestGeneration(m, g.ID)}
+		s := memberKey{g.ID, role, g.Generation}
 		switch {
-		case gs.open[s] != nil:
+		case gs.open[s] != nil, gs.hasLater(s):
 		case role == roleWitness:
 			witnesses = append(witnesses, s)
 		case role == roleData:
@@ -305,28 +287,50 @@ func generationOf(m *slotmap.Map, id slotmap.GroupID) uint64 {
 	return 0
 }
 
-// latestGeneration returns a group's generation in the map, or a later one that runs here. A
-// rebuilt metadata group may have missed a TAKEOVER until the group's leader reports it
-// (shardgroup/claims.go). The map's generation must not be restarted then: this node may have
-// deleted that store, and with it the record of its votes. The caller holds mu.
-func (gs *groups) latestGeneration(m *slotmap.Map, id slotmap.GroupID) uint64 {
-	latest := generationOf(m, id)
-	for s := range gs.open {
-		if s.group == id {
-			latest = max(latest, s.generation)
+// hasLater reports whether this node has a store of a later generation than s. Then s does not
+// start: this node may have removed its store, and with it the record of its votes. The caller
+// holds mu.
+func (gs *groups) hasLater(s memberKey) bool {
+	for o := range gs.shelved {
+		if o.group == s.group && o.generation > s.generation {
+			return true
 		}
 	}
-	return latest
+	return false
+}
+
+// unshelve lets the stores of a generation be started that the map has reached. The caller holds
+// mu.
+func (gs *groups) unshelve(m *slotmap.Map) {
+	for s := range gs.shelved {
+		if g := m.Group(s.group); g != nil && g.Generation == s.generation {
+			delete(gs.shelved, s)
+			gs.formerStarted = false // the map need not list it
+		}
+	}
+}
+
+// dropOlder sets the stores of ended generations aside. It reports whether none is left. Those of a
+// group that is still without a leader stay, for a recovery. The caller holds mu.
+func (gs *groups) dropOlder(m *slotmap.Map) bool {
+	for s := range gs.shelved {
+		g := m.Group(s.group)
+		if g != nil && (s.generation > g.Generation || g.Leader == "") {
+			continue
+		}
+		gs.log.Info("removing what is left of an older generation of the group", "group", s.group)
+		if err := gs.removeStore(s, identity.Proof{}); err != nil {
+			gs.log.Error("removing a group's data", "group", s.group, "error", err)
+		}
+	}
+	return len(gs.shelved) == 0
 }
 
 // startFormerMembers starts the stored members that the map no longer lists: their groups may need
 // their votes to remove them. It scans the stores once after start-up, and again while members wait
-// for disk space. Members whose group is not in the map are retried on each call, since a rebuilt
-// metadata group may learn of the group later. If the origin of a TAKEOVER has to wait for space,
-// its group is added to kept: keepsOlder has not asked the others yet. The caller holds mu.
-func (gs *groups) startFormerMembers(
-	m *slotmap.Map, kept map[slotmap.GroupID]bool,
-) (lacksSpace bool, err error) {
+// for disk space. Members whose group is not in the map are retried on each call, since a later map
+// may have the group. The caller holds mu.
+func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error) {
 	members := gs.absent
 	if !gs.formerStarted {
 		if members, err = gs.storedMembers(); err != nil {
@@ -335,40 +339,28 @@ func (gs *groups) startFormerMembers(
 	}
 	gs.absent = nil
 	slices.SortFunc(members, func(a, b memberKey) int {
-		return cmp.Compare(a.generation, b.generation) // oldest first: startGroup reads gs.older
+		return cmp.Compare(b.generation, a.generation) // newest first, for hasLater
 	})
 	for _, s := range members {
-		why := "a former member is not released yet"
 		switch {
 		case gs.open[s] != nil, gs.isUndeleted(s):
 			continue
 		case m.Group(s.group) == nil:
 			gs.absent = append(gs.absent, s)
 			continue
-		case gs.takeoverPending(m, s, members): // started like a former member, for keepsOlder
-			why = "TAKEOVER has not begun yet: the member of the older generation runs once more"
-		case s.generation < generationOf(m, s.group):
-			gs.foundOlder(s)
+		case s.generation != generationOf(m, s.group):
+			gs.shelved[s] = true
 			continue
-		case s.generation == generationOf(m, s.group) &&
-			roleOf(m, gs.identity.Record().Node, s.group) == s.role:
+		case roleOf(m, gs.identity.Record().Node, s.group) == s.role, gs.hasLater(s):
 			continue
 		}
-		waits, err := gs.tryStart(m, s)
+		waits, err := gs.tryStart(s)
 		if err != nil {
 			return false, err
 		}
 		if lacksSpace = lacksSpace || waits; !waits {
-			gs.log.Info(why, "group", s.group, "witness", s.role == roleWitness)
-		} else if gs.originatesFrom(m, s) {
-			kept[s.group] = true
-		}
-	}
-	// A store stays closed while a member of a later generation runs, which the map has missed.
-	for _, s := range members {
-		if gs.open[s] == nil && m.Group(s.group) != nil && s.generation >= generationOf(m, s.group) &&
-			s.generation < gs.latestGeneration(m, s.group) && !gs.isUndeleted(s) {
-			gs.foundOlder(s)
+			gs.log.Info("a former member is not released yet", "group", s.group,
+				"witness", s.role == roleWitness)
 		}
 	}
 	return lacksSpace, nil
@@ -410,7 +402,7 @@ func (gs *groups) openChanged() {
 	gs.sorted.Store(&sorted)
 }
 
-// openStore opens the log and the snapshots of a group. The caller holds mu, or is a witnessStore.
+// openStore opens the log and the snapshots of a group. The caller holds mu.
 func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 	cfg := gs.config.Load()
 	check := shardgroup.CheckDataSnapshot
@@ -435,17 +427,14 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 	return store, nil
 }
 
-// tryStart is startGroup, but returns no error for a full disk (space.go), or a TAKEOVER that waits
-// (takeover_witness.go) or was missed. Then reconcile tries again. The caller holds mu.
-func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err error) {
+// tryStart is startGroup, but returns no error for a full disk (space.go). Then reconcile tries
+// again. The caller holds mu.
+func (gs *groups) tryStart(s memberKey) (lacksSpace bool, err error) {
 	began := time.Now()
 	if began.Before(gs.retryAt[s]) {
 		return true, nil
 	}
-	if gs.originRetry.tooEarly(m, s) {
-		return false, nil
-	}
-	err = gs.startGroup(m, s)
+	err = gs.startGroup(s)
 	switch {
 	case persistence.IsDiskFull(err):
 		gs.retryAt[s] = time.Now().Add(retryDelay(time.Since(began)))
@@ -453,23 +442,24 @@ func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err er
 			gs.log.Error("a group waits for space on the disk", "group", s.group, "error", err)
 		}
 		return true, nil
-	case errors.Is(err, errWaitsForKeys):
-		gs.originRetry = originRetry{s, m, time.Now().Add(originRetryDelay)}
-		gs.warnOfWait(s.group, err)
-	case errors.Is(err, errWaitsForNode):
-		gs.warnOfWait(s.group, err)
-	case errors.Is(err, errTakeoverMissed): // see resumeOlder
-	case errors.Is(err, errPassesOrigin): // passOrigin logs that
 	case err != nil:
 		return false, fmt.Errorf("group %s cannot be started: %w", s.group, err)
 	}
 	return false, nil
 }
 
-// startGroup opens this node's member of a group; m is the map by which the caller has decided on
-// that. The caller holds mu.
-func (gs *groups) startGroup(m *slotmap.Map, s memberKey) error {
-	gs.witnesses.remove(s)
+// saveNewGeneration writes the map to the config file before a later generation of a group gets
+// its first store: with a map from before the recovery this node would start again with what is
+// left of the older one. The caller holds mu.
+func (gs *groups) saveNewGeneration(s memberKey) error {
+	if s.generation == 0 {
+		return nil
+	}
+	return gs.saveMapLocked()
+}
+
+// startGroup opens this node's member of a group. The caller holds mu.
+func (gs *groups) startGroup(s memberKey) error {
 	if err := gs.saveNewGeneration(s); err != nil {
 		return err
 	}
@@ -478,9 +468,7 @@ func (gs *groups) startGroup(m *slotmap.Map, s memberKey) error {
 		return err
 	}
 	cfg := gs.config.Load()
-	olderLast, err := gs.olderPosition(s)
-	err = errors.Join(err, gs.bootstrapOwn(s, store), gs.fillNewGeneration(m, s, store))
-	if err != nil {
+	if err := gs.bootstrapOwn(s, store); err != nil {
 		_ = store.Close()
 		return fmt.Errorf("founding group %s: %w", s.group, err)
 	}
@@ -500,7 +488,6 @@ func (gs *groups) startGroup(m *slotmap.Map, s memberKey) error {
 		Reads:           gs.readConsistency, BusyAfter: gs.busyAfter, Clock: gs.dep.Clock,
 		RetryHeld: !slices.Contains(gs.wasOpen, s),
 		Newest:    gs.newest, MigrationBytes: gs.migrationBytes,
-		OlderLast: olderLast,
 	})
 	if err != nil {
 		return errors.Join(err, store.Close())
@@ -539,17 +526,10 @@ func (gs *groups) stopGroup(s memberKey) {
 	}
 }
 
-// noteDropped records that a closed member's store is removed, or is about to be: a TAKEOVER must
-// no longer be told where its log ended. The caller holds mu.
-func (gs *groups) noteDropped(s memberKey) {
-	delete(gs.older, s)
-	shardgroup.StopAnsweringLast(gs.bus, s.group, s.generation, s.role == roleWitness)
-}
-
 // useOwnGroup points the frontend to this node's data group. The caller holds mu.
 func (gs *groups) useOwnGroup(m *slotmap.Map) {
 	if me := m.Node(gs.identity.Record().Node); me != nil {
-		gs.shard.setGroup(gs.open[memberKey{me.Group, roleData, gs.latestGeneration(m, me.Group)}])
+		gs.shard.setGroup(gs.open[memberKey{me.Group, roleData, generationOf(m, me.Group)}])
 	}
 }
 

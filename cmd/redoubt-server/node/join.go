@@ -169,10 +169,6 @@ func (ms *membership) handleCalls() {
 	ms.bus.HandleReturning(methodCallBack, ms.addresses.serveCallBack)
 	ms.bus.Handle(methodRemoved, ms.serveRemoved)
 	ms.bus.Handle(methodShouldLead, ms.serveShouldLead)
-	ms.bus.Handle(methodStored, ms.groups.serveStored)
-	ms.bus.Handle(methodWitnessed, ms.groups.serveWitnessed)
-	ms.bus.Handle(methodEntries, ms.groups.serveWitness((*witnessStore).entries))
-	ms.bus.Handle(methodSnapshot, ms.groups.serveWitness((*witnessStore).snapshotPart))
 	ms.bus.Handle(methodAwaitMap, ms.serveAwaitMap)
 	ms.bus.HandleReturning(methodMetaState, ms.serveMetaState) // forgotten nodes may ask too
 }

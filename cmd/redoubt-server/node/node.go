@@ -19,7 +19,7 @@
 //     (newer_maps.go), who may speak to it (protect.go), who is at its peers' addresses
 //     (displaced.go), and whether clients reach a master that is marked as failed
 //     (marked_masters.go)
-//   - admin: what the other commands change (admin.go, failover.go, takeover.go, migrate.go)
+//   - admin: what the other commands change (admin.go, failover.go, migrate.go)
 //   - inspector: what the frontend shows (inspect.go)
 //   - peers: where published messages go (publish.go)
 //
@@ -193,8 +193,8 @@ func compose(p *process, table *command.Table) (*Node, error) {
 		undeleted: make(map[memberKey]identity.Proof),
 		process:   p, identity: n.identity, topology: n.topology, addresses: n.addresses,
 		shard: n.shard, table: table, stats: &fsm.Stats{}, events: events, mu: newLock(),
-		open: make(map[memberKey]*shardgroup.Group), older: make(map[memberKey]bool),
-		retryAt: make(retryTimes), witnesses: newClosedWitnesses(),
+		open: make(map[memberKey]*shardgroup.Group), shelved: make(map[memberKey]bool),
+		retryAt: make(retryTimes),
 	}
 	n.groups.rules.Store(memoryRules(&p.config.Load().Memory))
 	n.saves = &saves{process: p, shard: n.shard}

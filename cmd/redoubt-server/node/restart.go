@@ -69,7 +69,7 @@ func (gs *groups) reopen(g *shardgroup.Group, between func(*persistence.GroupSto
 	gs.stopGroup(s)
 	err := gs.withStore(s, between)
 	if err == nil {
-		err = gs.startGroup(gs.topology.Map(), s)
+		err = gs.startGroup(s)
 	}
 	if err != nil {
 		gs.failUnlessFull(err)

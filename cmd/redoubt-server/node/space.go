@@ -32,7 +32,7 @@ type retryTimes map[memberKey]time.Time
 const maxRetryDelay = time.Minute
 
 // retryDelay returns how long to wait after a start that found the disk full: four times as long as
-// the start took. A TAKEOVER may work for long before it fills the disk, and holds mu meanwhile.
+// the start took. A start may work for long before it fills the disk, and holds mu meanwhile.
 func retryDelay(took time.Duration) time.Duration { return min(4*took, maxRetryDelay) }
 
 // How long a disk that has run full again must have room before the map says so.

@@ -87,7 +87,7 @@ func (gs *groups) removeStore(s memberKey, proof identity.Proof) error {
 	if err := gs.identity.RemoveStore(s.store(), proof); err != nil {
 		return err
 	}
-	gs.noteDropped(s)
+	delete(gs.shelved, s)
 	return nil
 }
 
