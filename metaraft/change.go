@@ -132,14 +132,6 @@ func (m *Member) proposeChange(ctx context.Context, c slotmap.Change) (index uin
 	if c.Kind.Legacy() && m.Map().Allows(slotmap.LevelThird) {
 		return 0, fmt.Errorf("%w: only release 0.2.0 makes %q", slotmap.ErrBadChange, c.Kind)
 	}
-	if m.deps.Check != nil {
-		if err := m.deps.Check(c); err != nil {
-			return 0, err
-		}
-		if err := ctx.Err(); err != nil {
-			return 0, fmt.Errorf("%w: %w", ErrNotRun, err)
-		}
-	}
 	index, err = m.proposeAtLevel(ctx, c)
 	if err == nil && c.Kind.OfUsersOrLibraries() && len(m.Map().Nodes()) > 1 {
 		ctx, cancel := context.WithTimeout(ctx, emptyEntryWait)

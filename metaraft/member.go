@@ -32,9 +32,6 @@ type Deps struct {
 	// NodeMap returns the node's map, which may have come from other nodes, and so be newer than this
 	// member's log; nil: Member.Map.
 	NodeMap func() *slotmap.Map
-	// Check, if set, is called on the leader before it proposes a change that a node has asked for.
-	// It refuses the change by returning an error of slotmap.
-	Check func(slotmap.Change) error
 	// KeepsLevel, if set, is asked before this member raises the cluster's level, and can put it off.
 	KeepsLevel func() bool
 }

@@ -1,8 +1,9 @@
 // Package identity knows who a node is. It owns the file named by cluster-config-file (record.go)
 // and the small files in the data directory that say whose stores these are (directory.go). At the
-// start it refuses files that do not belong together (load.go), or that have a note (note.go).
+// start it refuses files that do not belong together (load.go), or that have a note (note.go). It
+// tells the node when its map is too old (old_maps.go), and which processes are copies (copies.go).
 //
-// It does not speak to other nodes, and does not read the stores.
+// It makes no calls of its own, and does not read the stores.
 //
 // Invariants:
 //   - A node whose data directory was lost never speaks under its old incarnation.

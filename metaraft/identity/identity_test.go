@@ -505,36 +505,6 @@ func TestKeptUsersHaveTheirOwnChecksum(t *testing.T) {
 	}
 }
 
-// An older build skips the count when it reads the config file, and checks the sum of the rest.
-func TestConfigFileWithoutItsCount(t *testing.T) {
-	r := freshRecord("")
-	r.Starts = 7
-	b, err := r.encode()
-	if err != nil {
-		t.Fatal(err)
-	}
-	read, err := decodeRecord([]byte(strings.Replace(string(b), `"starts"`, `"unknown"`, 1)))
-	if err != nil || read.Starts != 0 {
-		t.Errorf("%+v, %v", read, err)
-	}
-}
-
-// The operator has removed the groups and the identity of a refused copy, but not its count.
-func TestRejoinBesideAnOldCount(t *testing.T) {
-	s := memstore.New()
-	r := load(t, s)
-	r.Starts = 7
-	clustered(t, s, r, true)
-	lost := onlyConfig(t, s)
-	if err := lost.WriteFile(startsFile, []byte("1")); err != nil {
-		t.Fatal(err)
-	}
-	if err := New(lost, load(t, lost)).MakeFinal(); err != nil {
-		t.Fatal(err)
-	}
-	load(t, lost)
-}
-
 // A note stops the incarnation that wrote it, and no later one.
 func TestNotes(t *testing.T) {
 	for cause, text := range map[Cause]string{Diverged: "differs", Lost: "aside to rejoin"} {

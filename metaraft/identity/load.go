@@ -93,9 +93,6 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*Record, error) {
 	if err := checkCluster(s, r, disk); err != nil {
 		return nil, err
 	}
-	if err := checkStarts(s, r); err != nil {
-		return nil, err
-	}
 	return r.afterReset(), checkStores(s, disk)
 }
 
@@ -119,7 +116,7 @@ func afterDataLoss(r *Record, file []byte) *Record {
 		r.Replaces = r.Incarnation
 	}
 	r.Incarnation, r.Founding, r.Founded = randomHex(incarnationSize), "", false
-	r.OpenJoin, r.Starts = OpenJoin{}, 0
+	r.OpenJoin = OpenJoin{}
 	return r
 }
 

@@ -19,9 +19,11 @@ const (
 	Diverged Cause = "diverged"
 	// Lost is a node that a recovery has named lost.
 	Lost Cause = "lost"
+	// Copy is an old copy or a clone of a node's files: copies.go.
+	Copy Cause = "copy"
 )
 
-var causes = []Cause{Diverged, Lost}
+var causes = []Cause{Diverged, Lost, Copy}
 
 func (c Cause) file() string { return string(c) + ".json" }
 
@@ -53,8 +55,14 @@ func (i *Identity) WriteNote(n Note) error {
 
 // Explain returns the error with which a start is refused because of the note.
 func (n Note) Explain(s persistence.Storage) error {
-	if n.Cause == Lost {
+	switch n.Cause {
+	case Lost:
 		return fmt.Errorf("%s; move %s aside to rejoin", n.Reason, DataPath(s))
+	case Copy:
+		return fmt.Errorf("this node's files are a copy: %s. To make a new node, remove the "+
+			"cluster config file and %s. If the original is gone, move that directory aside: the "+
+			"node will rejoin empty. To restore a whole cluster, see Backups in docs/operations.md",
+			n.Reason, DataPath(s))
 	}
 	return fmt.Errorf("this node was stopped because its copy of group %s differs "+
 		"from what the majority has (%s): %s", n.Group, n.Reason, startOver(s))

@@ -54,8 +54,7 @@ type Record struct {
 	Kept KeptUsers `json:"kept,omitzero"`
 	Seal *Seal     `json:"seal,omitempty"`
 
-	Starts uint64 `json:"starts,omitempty"` // how often this node has started: starts.go
-	Sum    uint32 `json:"sum"`              // crc32c of the other fields: see sum
+	Sum uint32 `json:"sum"` // crc32c of the other fields: see sum
 
 	// provisional says that no file has Incarnation yet: see MakeFinal.
 	provisional bool
@@ -177,13 +176,13 @@ func (r *Record) Level() slotmap.Level {
 	return max(m.Level, slotmap.LevelFirst)
 }
 
-// sum is the record's checksum. It leaves out Starts and Kept, and at the first level Announced.
+// sum is the record's checksum. It leaves out Kept, and at the first level Announced.
 func (r *Record) sum() (uint32, error) {
 	c := *r
 	if c.Version == recordVersion {
 		c.Announced = nil
 	}
-	c.Starts, c.Sum, c.Kept = 0, 0, KeptUsers{}
+	c.Sum, c.Kept = 0, KeptUsers{}
 	plain, err := json.Marshal(&c)
 	return crc32.Checksum(plain, crc32.MakeTable(crc32.Castagnoli)), err
 }

@@ -48,10 +48,8 @@ func (b *Bus) serve(conn net.Conn, place *limitedConn) {
 	var strangerPlace *limitedConn
 	l, h, err := b.acceptHandshake(conn, self, func(h *preamble) error {
 		err := b.judge(h, self, conn)
-		if err == nil { // wait before the verdict, so that no call lies in the connection meanwhile
-			if err = b.awaitReady(b.ctx, h); err != nil {
-				err = fmt.Errorf("%w: %w", ErrBusy, err)
-			}
+		if err == nil {
+			err = b.judgeCaller(h)
 		}
 		if err == nil && h.stranger() {
 			// Before the verdict is sent, or strangers who came earlier could be counted later, and
@@ -70,6 +68,10 @@ func (b *Bus) serve(conn net.Conn, place *limitedConn) {
 	if err != nil {
 		b.noteRefusal(conn, err)
 		_ = conn.Close()
+		return
+	}
+	if h.flags&flagStampOnly != 0 {
+		_ = l.Close()
 		return
 	}
 	if h.channel.Kind == KindRPC {

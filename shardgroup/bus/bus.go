@@ -193,16 +193,6 @@ func (b *Bus) admit(from Identity, ch Channel) error {
 	return b.deps.Admit(from, ch)
 }
 
-// awaitReady calls Deps.AwaitReady for a connection by server id.
-func (b *Bus) awaitReady(ctx context.Context, h *preamble) error {
-	if b.deps.AwaitReady == nil || h.access() != accessMember || h.from.Node == h.to.Node {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, handshakeLimit)
-	defer cancel()
-	return b.deps.AwaitReady(ctx)
-}
-
 // Handle registers the handler of a method for members of our cluster.
 func (b *Bus) Handle(name string, h Handler) { b.register(name, method{handler: h}) }
 

@@ -21,18 +21,18 @@ import (
 // node is one end of a bus in a test.
 type node struct {
 	*bus.Bus
-	id      atomic.Pointer[bus.Identity]
-	secret  string
-	admit   func(bus.Identity, bus.Channel) error
-	unready atomic.Bool // AwaitReady waits
+	id     atomic.Pointer[bus.Identity]
+	secret string
+	admit  func(bus.Identity, bus.Channel) error
 }
 
 // fleet is a few nodes on one network.
 type fleet struct {
-	t     *testing.T
-	net   *memnet.Net
-	nodes map[string]*node
-	log   *slog.Logger // of the nodes that are opened next
+	t      *testing.T
+	net    *memnet.Net
+	nodes  map[string]*node
+	log    *slog.Logger // of the nodes that are opened next
+	stamps bus.Stamps   // likewise
 }
 
 func newFleet(t *testing.T) *fleet {
@@ -58,13 +58,8 @@ func (f *fleet) open(cluster, name, secret string) *node {
 			}
 			return n.admit(from, ch)
 		},
-		AwaitReady: func(ctx context.Context) error {
-			for n.unready.Load() && ctx.Err() == nil {
-				time.Sleep(time.Millisecond)
-			}
-			return ctx.Err()
-		},
-		Key: func() string { return n.secret }, Password: func() string { return n.secret },
+		Stamps: f.stamps,
+		Key:    func() string { return n.secret }, Password: func() string { return n.secret },
 		ErrorCode: func(err error) string {
 			if errors.Is(err, errKnown) {
 				return "known"
@@ -108,35 +103,6 @@ func TestCall(t *testing.T) {
 			}
 			if links := a.Links(); len(links) != 2 || !links[0].Outgoing || links[0].Peer.Node != "b" {
 				t.Fatalf("links: %+v", links)
-			}
-		})
-	}
-}
-
-// While either end is not ready only calls by address pass. One by id waits, and is not sent.
-func TestAwaitReady(t *testing.T) {
-	for _, end := range []string{"a", "b"} {
-		inBubble(t, func(t *testing.T, f *fleet) {
-			a, b := f.open("c", "a", "key"), f.open("c", "b", "key")
-			b.HandleReturning("echo", echo)
-			from, _ := a.Layer(chanG)
-			_, _ = b.Layer(chanG)
-			f.nodes[end].unready.Store(true)
-			if _, err := a.CallMember(t.Context(), "b:17000", "echo", nil); err != nil {
-				t.Errorf("%s is not ready, a call by address: %v", end, err)
-			}
-			if _, err := a.Call(t.Context(), "b:1", "echo", nil); !errors.Is(err, bus.ErrNotSent) {
-				t.Errorf("%s is not ready, a call by id: %v", end, err)
-			}
-			if _, err := from.Dial("b:1", time.Minute); err == nil {
-				t.Errorf("%s is not ready, and a stream is opened", end)
-			}
-			if _, err := b.Call(t.Context(), "b:1", "echo", nil); err != nil {
-				t.Errorf("%s is not ready, a call of b to itself: %v", end, err)
-			}
-			time.AfterFunc(time.Second, func() { f.nodes[end].unready.Store(false) })
-			if _, err := a.Call(t.Context(), "b:1", "echo", nil); err != nil {
-				t.Errorf("%s gets ready during a call: %v", end, err)
 			}
 		})
 	}

@@ -70,16 +70,15 @@ func (b *Bus) dial(ctx context.Context, addr string) (*link, error) {
 		_ = conn.Close()
 		return nil, err
 	}
+	l.dialed = addr
 	return l, nil
 }
 
 // handshake makes the handshake of a connection that was dialed, and closes it if that fails.
 func (b *Bus) handshake(ctx context.Context, l *link, h *preamble) error {
+	b.addStamp(h)
 	peer, err := b.greetWithin(ctx, l, h)
-	if err == nil {
-		err = b.awaitReady(ctx, h)
-	}
-	if err != nil {
+	if err = b.judgeCallee(h, peer, l.dialed, err); err != nil {
 		_ = l.Close()
 		return fmt.Errorf("bus: %s: %w", l.RemoteAddr(), err)
 	}
@@ -103,7 +102,7 @@ func (b *Bus) greetWithin(ctx context.Context, conn *link, h *preamble) (Identit
 		b.deps.OnRecovered(h.from, peer)
 	}
 	if err != nil {
-		return Identity{}, err
+		return peer, err
 	}
 	return peer, conn.SetDeadline(time.Time{})
 }

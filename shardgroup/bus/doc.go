@@ -15,7 +15,7 @@
 //     agreed. There are two exceptions. A caller that has the key but knows only an address
 //     (CallMember) reaches the methods of HandleReturning too. A stranger (CallAddr) proves the
 //     password instead, and reaches the methods of HandleOpen and nothing else.
-//   - Neither of two nodes uses a connection by server id until its AwaitReady has returned nil.
+//   - Members use a connection only if each has accepted the other's stamp (stamps.go).
 //   - With a secret, be it the key or the password, nothing is answered before the caller has
 //     proved that it knows it, and nothing of the answer is believed before we have checked the
 //     callee's proof. The exceptions are the two bits of Deps.Harmless and Deps.HasLeft.

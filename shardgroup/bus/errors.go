@@ -36,11 +36,15 @@ var (
 	// incarnation: it was reset, or started without its data. In the latter case the former
 	// incarnation may still come back.
 	ErrWrongIncarnation = errors.New("the node has another incarnation")
+	// ErrOldCopy is returned when a process lacks a state of its node that the other end has seen.
+	ErrOldCopy = errors.New("the process runs on an old copy of its node's files")
+	// ErrStillRuns is returned when the other end reaches another process of a process's node.
+	ErrStillRuns = errors.New("the node still runs as another process")
 	// ErrNoChannel is returned when the peer does not serve that channel.
 	ErrNoChannel = errors.New("no such channel")
 	// ErrDenied is returned when the peer does not admit us to the channel.
 	ErrDenied = errors.New("not admitted")
-	// ErrBusy is returned when the peer has too many connections or calls, or is not ready.
+	// ErrBusy is returned when the peer has too many connections or calls, or is starting.
 	ErrBusy = errors.New("peer is busy")
 	// ErrNoMethod is returned when the peer has no handler for the method.
 	ErrNoMethod = errors.New("no such method")
@@ -79,6 +83,8 @@ func refusals() []refusal {
 		{"recovered", ErrRecovered},
 		{"node", ErrWrongNode},
 		{"incarnation", ErrWrongIncarnation},
+		{"old-copy", ErrOldCopy},
+		{"still-runs", ErrStillRuns},
 		{"channel", ErrNoChannel},
 		{"busy", ErrBusy},
 		{"method", ErrNoMethod},

@@ -83,6 +83,9 @@ func greet(conn *link, h *preamble, secret string) (Identity, error) {
 		refusal.Harmless, refusal.HasLeft = v.msg == msgHarmless, v.code == codeLeft
 		return Identity{}, refusal
 	}
+	if len(h.stamp) > 0 && (v.code == "" || IsCopy(&Refusal{Code: v.code})) {
+		h.calleeStamp, v.msg = []byte(v.msg), "this process is taken for a copy"
+	}
 	if err := v.check(h); err != nil || secret == "" {
 		return v.self, err
 	}
@@ -149,6 +152,9 @@ func receive(
 	if refused != nil {
 		r := refuse(refused)
 		v.code, v.msg = r.Code, r.Msg[:min(len(r.Msg), maxReason)]
+	}
+	if h.calleeStamp != nil {
+		v.msg = string(h.calleeStamp)
 	}
 	if secret != "" {
 		v.mac = mac(secret, labelCallee, opening, challenge, v.signed())

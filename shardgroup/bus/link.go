@@ -20,6 +20,7 @@ type link struct {
 	sent, received atomic.Uint64
 	seal           *seal    // encrypts what follows the handshake; nil without a secret
 	proved         string   // incoming links: the secret that the caller proved
+	dialed         string   // outgoing links: the address
 	self           Identity // this node's, when the link was made
 	patient        net.Conn // nil, or reads and writes in place of Conn: see FollowProgress
 

@@ -172,10 +172,8 @@ type Deps struct {
 	// Admit reports whether a peer of our own cluster may use a channel. It is
 	// asked at the handshake, and for calls again at every call. nil admits.
 	Admit func(from Identity, ch Channel) error
-	// AwaitReady holds back each connection by server id, in either direction, once the other end has
-	// proved the key. Calls by address pass, and so do a node's connections with itself: they do not
-	// show that the network works. An error refuses the connection. nil holds none back.
-	AwaitReady func(context.Context) error
+	// Stamps judges the other end of each handshake between members. nil sends no stamp.
+	Stamps Stamps
 	// AdmitStranger reports whether a stranger at that address may call open methods; its
 	// reason reaches the stranger. nil admits.
 	AdmitStranger func(remote net.Addr) error

@@ -17,7 +17,9 @@ import (
 //	                                          <- verdict: accepted or a refusal
 //
 // Each message is magic (4 bytes, preamble only), kind (1), length (2), body.
-// Strings in a body are length (2) and bytes.
+// Strings in a body are length (2) and bytes. The rest of a preamble is the caller's stamp, if it
+// has one. The callee's stamp then takes the place of the verdict's text. Release 0.2.0 sends no
+// stamps, and ignores the caller's.
 const (
 	magic        = "RDBT"
 	protoVersion = 3
@@ -33,6 +35,7 @@ const (
 	flagStranger  byte = 1 << 0 // the caller is no member: open methods only
 	flagReturning byte = 1 << 1 // a member that knows the callee's address but not its id
 	flagSecret    byte = 1 << 2 // the caller has a secret and expects a challenge
+	flagStampOnly byte = 1 << 3 // the caller only wants the callee's stamp
 )
 
 var errMalformed = errors.New("malformed message")
@@ -44,6 +47,9 @@ type preamble struct {
 	nonce    [nonceSize]byte
 	from, to Identity // to.Cluster stays empty: one cluster id is enough
 	channel  Channel
+	stamp    []byte
+
+	calleeStamp []byte // is sent in the verdict
 }
 
 func (h *preamble) stranger() bool { return h.access() == accessStranger }
@@ -75,7 +81,7 @@ func (h *preamble) encode() []byte {
 		b = appendString(b, s)
 	}
 	b = append(b, h.channel.Kind)
-	return appendString(b, h.channel.Group)
+	return append(appendString(b, h.channel.Group), h.stamp...)
 }
 
 // decodePreamble decodes as much as the version allows: of an unknown version
@@ -95,6 +101,7 @@ func decodePreamble(b []byte) (*preamble, error) {
 	}
 	h.channel.Kind = d.byte()
 	h.channel.Group = d.string()
+	h.stamp = append([]byte(nil), d.b...)
 	return h, d.err
 }
 

@@ -48,10 +48,11 @@ type addresses struct {
 	topology  *topology
 	forgotten *forgotten
 	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
-	inquiries sync.Map                        // of *inquiry by address: see whoIsAt
-	reached   chan struct{}                   // has a token once a peer was connected: copied.go
-	checked   chan struct{}                   // closed when this process is checked: copied.go
-	uncalled  atomic.Bool                     // the peers have tried in vain to call it back
+
+	// See stamps.go.
+	stamps   *identity.Stamps
+	startMap *slotmap.Map // with which this process has started
+	mayServe atomic.Bool  // awaitsPeer is false for good
 
 	mu    sync.Mutex               // guards what follows
 	nodes map[string]*slotmap.Node // whose address is newer than the one in the map, by server id
@@ -186,68 +187,45 @@ func (v *addresses) list() (list []*slotmap.Node) {
 }
 
 // swapAddresses tells the member of this cluster at addr all addresses, and learns those that it
-// knows. limit bounds the call. It waits until this process is checked: if the original is not
-// checked either, the peer would accept a copy's address.
+// knows. limit bounds the call.
 func (v *addresses) swapAddresses(ctx context.Context, addr string, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if err := v.awaitCheckedVia(ctx, addr); err != nil {
-		return err
-	}
-	return v.tellAddresses(ctx, addr)
-}
-
-// tellAddresses is swapAddresses for the check itself.
-func (v *addresses) tellAddresses(ctx context.Context, addr string) error {
 	if err := v.learnHost(ctx, addr); err != nil {
 		return err
 	}
-	_, err := v.sendAddresses(ctx, addr, v.list())
-	return err
+	return v.sendAddresses(ctx, addr, v.list())
 }
 
 // sendAddresses sends the addresses of nodes to the member at addr. That answers with all addresses
-// that it knows, which are recorded here and returned.
-func (v *addresses) sendAddresses(
-	ctx context.Context, addr string, nodes []*slotmap.Node,
-) ([]*slotmap.Node, error) {
+// that it knows, which are recorded here.
+func (v *addresses) sendAddresses(ctx context.Context, addr string, nodes []*slotmap.Node) error {
 	body, err := json.Marshal(nodes)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	answer, err := v.bus.CallMember(ctx, addr, methodAddresses, body)
 	if err != nil {
-		v.endIfRefused(err)
-		return nil, err
+		return err
 	}
-	told, err := decodeAddresses(answer)
-	if err != nil {
-		return nil, err
-	}
-	return told, v.learnAddresses(told, "")
+	return v.learnAddresses(answer)
 }
 
 // errOwnCall is returned when a node calls a peer's address, and has that address itself by now. An
-// answer would count as the peer's, though it needs no network (copied.go).
+// answer would count as the peer's.
 var errOwnCall = errors.New("the caller has the id of this node")
 
-// serveAddresses is the other side of swapAddresses. It answers with what it knew before: a copy
-// that has just heard of the original's address would give its own a greater number (copied.go).
+// serveAddresses is the other side of swapAddresses.
 func (v *addresses) serveAddresses(
 	_ context.Context, from bus.Identity, body []byte,
 ) ([]byte, error) {
 	if slotmap.NodeID(from.Node) == v.topology.Self() {
 		return nil, errOwnCall
 	}
-	told, err := decodeAddresses(body)
-	if err != nil {
+	if err := v.learnAddresses(body); err != nil {
 		return nil, err
 	}
-	known := v.list()
-	if err := v.learnAddresses(told, slotmap.NodeID(from.Node)); err != nil {
-		return nil, err
-	}
-	return json.Marshal(known)
+	return json.Marshal(v.list())
 }
 
 func decodeAddresses(body []byte) (told []*slotmap.Node, err error) {
@@ -260,21 +238,18 @@ func decodeAddresses(body []byte) (told []*slotmap.Node, err error) {
 	return told, nil
 }
 
-// learnAddresses learns a list of addresses, except those of copies. It returns the refusal if the
-// caller is one.
-func (v *addresses) learnAddresses(told []*slotmap.Node, caller slotmap.NodeID) error {
+// learnAddresses learns an encoded list of addresses.
+func (v *addresses) learnAddresses(body []byte) error {
+	told, err := decodeAddresses(body)
+	if err != nil {
+		return err
+	}
 	v.noteContacts(told)
-	told = slices.DeleteFunc(slices.Clone(told), func(t *slotmap.Node) bool {
-		n := v.topology.Map().ByServerID(t.ServerID())
-		return n == nil || t.Moved <= v.newest(n).Moved
-	})
-	refusals := v.checkMoves(told)
-	told = slices.DeleteFunc(told, func(t *slotmap.Node) bool { return refusals[t.ID] != nil })
 	for _, n := range v.learn(v.topology.Map(), told) {
 		// If that machine is switched off, each open connection would cost a time-out.
 		v.bus.Disconnect(n.ServerID(), n.BusAddr())
 	}
-	return refusals[caller]
+	return nil
 }
 
 // noteContacts keeps the bus addresses of live members that the map lacks. A node that has to
@@ -402,21 +377,12 @@ func (v *addresses) publishAddress() {
 				return
 			case <-changed:
 			case <-time.After(replica.UntilAligned(settledInterval)):
-				if v.topology.MetaLeader() == v.topology.Self() && v.endIfOriginalIsAnnounced() {
-					return
-				}
 			}
 			pause = joinRetry
 			v.checkHost()
 			v.expectPeers()
 		}
-		var looking sync.WaitGroup
-		looking.Go(func() { v.endIfOriginalRuns() })
 		v.tellPeers(v.contacts()...)
-		looking.Wait()
-		if errors.Is(v.Err(), errIsCopy) {
-			return // stopping takes time, and the metadata leader may not reach the original
-		}
 		ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
 		_ = v.putInMap(ctx) // tried again until it is shown
 		cancel()
@@ -479,7 +445,6 @@ func (v *addresses) setAddress(ctx context.Context) error {
 		return nil
 	}
 	_, err := v.topology.Change(ctx, slotmap.SetAddress(*me))
-	v.endIfRefused(err)
 	return err
 }
 

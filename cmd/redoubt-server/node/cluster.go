@@ -106,7 +106,7 @@ func (gs *groups) openMeta(m *slotmap.Map) error {
 			return gs.openMetaStore(m, o)
 		},
 		Bus: gs.bus, Logger: gs.log, OnMap: gs.topology.show, NodeMap: gs.topology.Map,
-		Check: gs.addresses.checkChange, KeepsLevel: gs.identity.IsJoining,
+		KeepsLevel: gs.identity.IsJoining,
 	}, o)
 	if err != nil {
 		return fmt.Errorf("starting the metadata group: %w", err)

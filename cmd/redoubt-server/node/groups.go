@@ -394,6 +394,17 @@ func (gs *groups) runningNow() []*shardgroup.Group {
 	return nil
 }
 
+// progress returns a number that changes with the logs and the terms of the members that run here.
+func (gs *groups) progress() (sum uint64) {
+	if member := gs.topology.metaMember(); member != nil {
+		sum = member.Replica().LastIndex() + member.Replica().Term()
+	}
+	for _, g := range gs.runningNow() {
+		sum += g.Replica().LastIndex() + g.Replica().Term()
+	}
+	return sum
+}
+
 // openChanged brings sorted up to date. The caller holds mu.
 func (gs *groups) openChanged() {
 	sorted := slices.SortedFunc(maps.Values(gs.open), func(a, b *shardgroup.Group) int {

@@ -69,9 +69,9 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 			others = append(others, in.statusOf(g.Replica(), cluster.GroupWitness, g.ID(), m))
 		}
 	}
-	if in.groups.addresses.uncalled.Load() { // the cause of whatever else is pending
+	if in.groups.addresses.awaitsPeer() { // the cause of whatever else is pending
 		for i := range out {
-			out[i].Pending = whyUncalled
+			out[i].Pending = whyNoPeer
 		}
 	}
 	return append(out, others...)

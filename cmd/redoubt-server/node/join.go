@@ -95,16 +95,13 @@ type nodeInfo struct {
 	Stake          stake          `json:"stake,omitempty"`   // decides which of two lone nodes moves
 	Joining        bool           `json:"joining,omitempty"` // another cluster may have added it
 	Past           uint32         `json:"past,omitempty"`    // see pastOf
+	Incarnation    string         `json:"incarnation,omitempty"`
+	ListedAs       string         `json:"as,omitempty"` // the caller's incarnation in its map
+}
 
-	// These are for checkMove.
-	Incarnation string `json:"incarnation,omitempty"`
-	Location    string `json:"location,omitempty"`
-	Unchecked   bool   `json:"unchecked,omitempty"` // it may be a copy
-
-	// These tell a copy from when a node was alone (lone_copy.go).
-	ListedAs    string `json:"as,omitempty"`        // the caller's incarnation in its map
-	Committed   uint64 `json:"committed,omitempty"` // slotmap.Map.VersionBeforeRebuilds
-	LoneVersion uint64 `json:"lone,omitempty"`      // see loneVersion
+// isCopy reports whether h describes the node id, but another process than run.
+func (h *nodeInfo) isCopy(id slotmap.NodeID, run string) bool {
+	return h.Node == id && h.Run != "" && h.Run != run
 }
 
 // invitation asks a node that is alone to join the inviter's cluster.
@@ -136,6 +133,11 @@ var (
 		"forget it there first")
 	errLeftSince = errors.New("the node may have been forgotten or reset since this MEET was " +
 		"sent: send it again")
+	errCopies = replyError("ERR the node that is alone has the id of another one that runs, as " +
+		"its files were copied: send it CLUSTER RESET HARD first")
+	errCopyOfMember = errors.New("the node that is alone has been a member of that cluster, " +
+		"and its files do not show it: if they were copied, send it CLUSTER RESET HARD first; " +
+		"otherwise FORGET it there")
 	errBusy = replyError("ERR this node is busy with a join, a RESET or a recovery, try again")
 )
 
@@ -177,8 +179,7 @@ func (ms *membership) serveNodeInfo(
 	_ context.Context, from bus.Identity, _ []byte,
 ) ([]byte, error) {
 	h, m := ms.nodeInfo(), ms.topology.Map()
-	h.Incarnation, h.Location = ms.identity.Record().Incarnation, ms.addresses.ownLocation()
-	h.Unchecked = !ms.addresses.isChecked()
+	h.Incarnation = ms.identity.Record().Incarnation
 	if asker := m.Node(slotmap.NodeID(from.Node)); asker != nil {
 		h.Listed, h.ListedAt, h.ListedAs = true, ms.addresses.busAddr(asker), asker.Incarnation
 	}
@@ -200,7 +201,6 @@ func (ms *membership) nodeInfo() nodeInfo {
 		EndedClusters: me.EndedClusters, FormerIDs: me.FormerIDs, AbandonedJoins: me.StillAbandoned(),
 		Level: m.Level, Newest: ms.newest, Open: needNoPassword(m.Users()), Run: ms.run,
 		Stake: stakeOf(m), Joining: ms.identity.IsJoining(), Past: pastOf(me),
-		Committed: m.VersionBeforeRebuilds(), LoneVersion: ms.loneVersion(m),
 		Trusts: len(m.Users()) > 0 && ms.openness() == server.Open,
 	}
 }
@@ -288,18 +288,15 @@ func (ms *membership) beginMeeting(ctx context.Context, addr string) (*meeting, 
 	if err == nil {
 		refusal = ms.checkMeet(addr, them)
 	}
-	if err == nil && them.isCopy(ms.topology.Self(), ms.run) {
+	if err == nil && ms.meetsSameID(&them) {
 		return nil, errCopies
 	}
-	if err == nil && ms.meetsLoneCopy(&them) {
-		return nil, errLoneCopy
-	}
-	if err == nil && ms.meetsCopyOfFounder(&before, &them) {
-		return nil, fmt.Errorf("ERR %w", errCopyOfMember)
-	}
 	if refusal != nil || err == nil && them.Cluster == ms.nodeInfo().Cluster {
-		if ms.addresses.swapAddresses(ctx, addr, joinCallTimeout) == nil {
+		switch err := ms.addresses.swapAddresses(ctx, addr, joinCallTimeout); {
+		case err == nil:
 			return nil, nil
+		case bus.IsCopy(err):
+			return nil, fmt.Errorf("ERR one of the two nodes was copied: %w", err)
 		}
 	}
 	if refusal != nil {
@@ -313,6 +310,23 @@ func (ms *membership) beginMeeting(ctx context.Context, addr string) (*meeting, 
 		ownPast: before.Past, otherPast: them.Past}
 	ms.background(func() { ms.meet(mt) })
 	return mt, nil
+}
+
+// meetsSameID reports whether a MEET would bring two running processes with one id together: both
+// sides have it, or one is alone and the other's cluster has it. Strangers show no stamps.
+func (ms *membership) meetsSameID(them *nodeInfo) bool {
+	if them.isCopy(ms.topology.Self(), ms.run) {
+		return true
+	}
+	lone, addr := ms.nodeInfo(), them.ListedAt
+	if known := ms.topology.Map().Node(them.Node); known != nil && them.Known == 1 {
+		lone, addr = *them, ms.addresses.busAddr(known)
+	}
+	if lone.Known > 1 || addr == "" {
+		return false
+	}
+	listed := ms.addresses.inquire(addr, ms.bus.CallAddr)
+	return listed.isCopy(lone.Node, lone.Run)
 }
 
 // checkMeet returns why this node and the other one can never meet as they are, nil if they can. If
@@ -382,7 +396,6 @@ func (ms *membership) meet(mt *meeting) {
 func (ms *membership) meetOnce(
 	ctx context.Context, mt *meeting, serverID string,
 ) (done bool, err error) {
-	before := ms.nodeInfo()
 	them, err := ms.askNodeInfo(ctx, mt.addr)
 	if err != nil {
 		return false, err
@@ -394,8 +407,6 @@ func (ms *membership) meetOnce(
 	switch {
 	case me.Node == them.Node:
 		return true, nil
-	case ms.meetsCopyOfFounder(&before, &them):
-		return false, fmt.Errorf("%w: %w", errRefused, errCopyOfMember)
 	case me.Cluster == them.Cluster:
 		if mt.other == "" { // beginMeeting has not reached it, and either node may have moved
 			_ = ms.addresses.swapAddresses(ctx, mt.addr, joinCallTimeout)

@@ -131,7 +131,6 @@ const leaderlessChecks = 3
 func (ms *membership) newerMapLoop() {
 	leaderless := 0
 	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
-		ms.addresses.recheckMoves()
 		member := ms.topology.metaMember()
 		if member != nil && member.Replica().MayBeStuck() {
 			ms.askPeersForMap(member)
@@ -155,9 +154,6 @@ func (ms *membership) findNewerMap(member *metaraft.Member) {
 		if m := ms.fetchMap(member, leader); m != nil {
 			ms.topology.show(m)
 		}
-		return
-	}
-	if ms.addresses.endIfOriginalIsAnnounced() {
 		return
 	}
 	// There may be a leader after all, if its address or this node's has changed.
@@ -250,7 +246,6 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 		me := ms.identity.Record()
 		if n := m.Node(me.Node); n != nil && n.Incarnation != me.Incarnation {
 			ms.logOutdated()
-			ms.endIfSuccessorRuns(n)
 		}
 		return nil
 	}

@@ -8,14 +8,14 @@
 //   - identity: who this node is, in the cluster config file and in the data directory
 //     (metaraft/identity)
 //   - topology: the newest map (topology.go)
-//   - addresses: where this node and the others are found (addresses.go, own_host.go), and whether
-//     this process is a copy (copied.go)
+//   - addresses: where this node and the others are found (addresses.go, own_host.go), and when
+//     they see this node's stamp (stamps.go)
 //   - shard: this node's own data group, as the frontend uses it (shard.go)
 //   - groups: which members of Raft groups run here, and in which cluster (groups.go, cluster.go,
 //     restart.go)
 //   - saves: snapshots on demand (saves.go)
 //   - membership: how the node joins, leaves and comes back without its data (join.go, forget.go,
-//     reset.go, rejoin.go, lone_copy.go), how it asks others for their maps
+//     reset.go, rejoin.go), how it asks others for their maps
 //     (newer_maps.go), who may speak to it (protect.go), who is at its peers' addresses
 //     (displaced.go), and whether clients reach a master that is marked as failed
 //     (marked_masters.go)
@@ -123,7 +123,8 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	if n, err = compose(p, table); err != nil {
 		return nil, err
 	}
-	if err := n.startCluster(); err != nil {
+	greeted, err := n.startCluster()
+	if err != nil {
 		n.shutdown()
 		return nil, err
 	}
@@ -133,7 +134,10 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 		n.shutdown()
 		return nil, err
 	}
-	n.countStart()
+	if greeted { // a start that has failed before this, as on damaged files, is not counted
+		n.addresses.saveStamps(true)
+	}
+	n.wg.Go(func() { n.addresses.stampLoop(greeted, n.groups.progress) })
 	if err := n.startFrontend(specs, engine); err != nil {
 		n.shutdown()
 		return nil, err
@@ -182,12 +186,14 @@ func compose(p *process, table *command.Table) (*Node, error) {
 	})
 	n.topology.blocked = r.JoinCluster != "" // until it is known where this node belongs
 	n.addresses = &addresses{process: p, identity: n.identity, topology: n.topology,
-		forgotten: forgotten, reached: make(chan struct{}, 1), checked: make(chan struct{})}
-	n.topology.beforeChange = n.addresses.checkOwnChange
+		forgotten: forgotten}
+	if err := n.addresses.loadStamps(); err != nil {
+		return nil, err
+	}
 	events := &fsm.Events{}
 	n.shard = &shard{
 		stale: p.staleReplicaReads, sleep: sleep, events: events, topology: n.topology,
-		nodeTimeout: p.nodeTimeout,
+		nodeTimeout: p.nodeTimeout, awaits: n.addresses.awaitsPeer,
 	}
 	n.groups = &groups{
 		undeleted: make(map[memberKey]identity.Proof),
@@ -215,31 +221,32 @@ func compose(p *process, table *command.Table) (*Node, error) {
 }
 
 // startCluster brings up the bus and the metadata group. Peers may call as soon as the bus
-// listens, so the callbacks in bus.Deps must be usable by then.
-func (n *Node) startCluster() error {
+// listens, so the callbacks in bus.Deps must be usable by then. greeted is the result of greetPeers.
+func (n *Node) startCluster() (greeted bool, err error) {
 	b, err := bus.Open(bus.Deps{
 		Network: sleepingNetwork{n.dep.Bus, n.admin.sleep}, Logger: n.log,
 		Self: n.identity.OnBus, Resolve: n.addresses.resolve, Admit: n.topology.admit,
 		Key: n.identity.Key, Password: n.password, AdmitStranger: n.admitStranger,
 		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
-		AwaitReady: n.addresses.awaitChecked, Files: n.config.Load().ReservedFiles(),
+		Stamps: n.addresses.stamps, Files: n.config.Load().ReservedFiles(),
 		Harmless: n.membership.isHarmless, HasLeft: n.membership.hasLeft,
 	})
 	if err != nil {
-		return fmt.Errorf("opening the cluster bus: %w", err)
+		return false, fmt.Errorf("opening the cluster bus: %w", err)
 	}
 	n.bus = b
 	n.membership.handleCalls()
 	if err := n.ports.Open(n.config.Load().Cluster.BusPort, b.Listen); err != nil {
-		return fmt.Errorf("opening the cluster bus: %w", err)
+		return false, fmt.Errorf("opening the cluster bus: %w", err)
 	}
 	n.wg.Go(n.portsLoop)
 	n.groups.removeStrayStores()
 	saved := n.topology.Map()
-	if err := n.addresses.lookAtStart(); err != nil {
-		return err
+	greeted = n.addresses.greetPeers()
+	if err := n.Err(); err != nil {
+		return false, err
 	}
-	return n.groups.openMeta(saved)
+	return greeted, n.groups.openMeta(saved)
 }
 
 // administration is what the frontend may change.
@@ -321,6 +328,7 @@ func (n *Node) Stop(ctx context.Context) {
 	if led {
 		n.shard.redirect(ctx)
 	}
+	n.addresses.countStop(ctx)
 	n.shutdown()
 }
 

@@ -26,7 +26,7 @@ type process struct {
 	log    *slog.Logger
 	config *config.Live
 	newest slotmap.Level // the highest level that this node knows
-	run    string        // random id of this process, to detect copies of the node: copied.go
+	run    string        // random id of this process, see nodeInfo.isCopy
 	bus    *bus.Bus      // set while the node starts
 	ports  *bind.Ports
 

@@ -128,19 +128,6 @@ func (ms *membership) logOutdated() {
 	}
 }
 
-// errReplaced ends a node whose incarnation the cluster has replaced.
-var errReplaced = errors.New("this node's files are out of date: another process has taken its " +
-	"place. To make a new node, remove the cluster config file and the data directory")
-
-// endIfSuccessorRuns ends this process if n, its later incarnation in a newer map, answers. This
-// one gets no maps any more, and would go on serving after a TAKEOVER.
-func (ms *membership) endIfSuccessorRuns(n *slotmap.Node) {
-	them := ms.addresses.whoIsAt(n.BusAddr())
-	if them.isCopy(n.ID, ms.run) && them.Incarnation == n.Incarnation {
-		ms.fail(errReplaced)
-	}
-}
-
 // askForAll sends a rejoinRequest for each incarnation by which the cluster may know this node,
 // until one matches. If the disk was lost again before an answer came, it is unknown which earlier
 // request took effect; and a recovery may have missed the latest one.
@@ -162,9 +149,8 @@ func (ms *membership) askRejoin(addr string, r rejoinRequest) (*slotmap.Map, err
 	}
 	ctx, cancel := context.WithTimeout(ms.ctx, joinCallTimeout)
 	defer cancel()
-	answer, err := ms.addresses.callChecked(ctx, addr, methodRejoin, body)
+	answer, err := ms.bus.CallMember(ctx, addr, methodRejoin, body)
 	if err != nil {
-		ms.addresses.endIfRefused(err)
 		return nil, decodeError(err)
 	}
 	return slotmap.Decode(answer)

@@ -22,6 +22,7 @@ import (
 type shard struct {
 	group  atomic.Pointer[shardgroup.Group]
 	stale  func() bool // replica-read-consistency stale
+	awaits func() bool // no keys may be served yet
 	sleep  *debugSleep // commands wait for its end
 	events *fsm.Events // of the group's machine
 
@@ -64,10 +65,18 @@ func (s *shard) machine() *fsm.Machine {
 	return nil
 }
 
+// serving returns the group for a command with keys, nil if there is none that may run it.
+func (s *shard) serving() *shardgroup.Group {
+	s.sleep.awaitEnd()
+	if s.awaits() {
+		return nil
+	}
+	return s.group.Load()
+}
+
 // Do implements server.Shard.
 func (s *shard) Do(_ context.Context, r *fsm.Request) error {
-	s.sleep.awaitEnd()
-	g := s.group.Load()
+	g := s.serving()
 	if g == nil {
 		return server.ErrNotRun
 	}
@@ -76,8 +85,7 @@ func (s *shard) Do(_ context.Context, r *fsm.Request) error {
 
 // Submit implements server.Submitter.
 func (s *shard) Submit(_ context.Context, requests []*fsm.Request, tell []func(err error)) {
-	s.sleep.awaitEnd()
-	if g := s.group.Load(); g != nil {
+	if g := s.serving(); g != nil {
 		g.Submit(requests, tell)
 		return
 	}
@@ -104,8 +112,7 @@ func (s *shard) Prepare(ctx context.Context, op *fsm.Op, reserve func()) {
 
 // Read implements server.Shard.
 func (s *shard) Read(ctx context.Context, op *fsm.Op, w *resp.Writer, o server.ReadOptions) error {
-	s.sleep.awaitEnd()
-	g := s.group.Load()
+	g := s.serving()
 	switch {
 	case g == nil:
 		return server.ErrNotRun
@@ -145,8 +152,7 @@ func (s *shard) trustedTime(wall int64) int64 {
 
 // Peek implements server.Peeker.
 func (s *shard) Peek(op *fsm.Op, w *resp.Writer, now int64) (server.Proof, uint64) {
-	s.sleep.awaitEnd()
-	g := s.group.Load()
+	g := s.serving()
 	if g == nil {
 		return nil, 0
 	}
@@ -167,8 +173,7 @@ func readIndexOf(g *shardgroup.Group, a *server.ReadIndex) uint64 {
 
 // PeekReplica implements server.Peeker.
 func (s *shard) PeekReplica(op *fsm.Op, w *resp.Writer, a server.ReadIndex) bool {
-	s.sleep.awaitEnd()
-	g := s.group.Load()
+	g := s.serving()
 	if g == nil || g.Leading() {
 		return false
 	}
@@ -185,8 +190,7 @@ func (s *shard) Prefetch(database uint32, keys [][]byte) {
 
 // Watch implements server.Shard.
 func (s *shard) Watch(ctx context.Context, database uint32, key []byte) (fsm.Watch, error) {
-	s.sleep.awaitEnd()
-	g := s.group.Load()
+	g := s.serving()
 	if g == nil {
 		return fsm.Watch{}, server.ErrNotRun
 	}
@@ -198,8 +202,7 @@ func (s *shard) Watch(ctx context.Context, database uint32, key []byte) (fsm.Wat
 func (s *shard) WatchWhole(
 	ctx context.Context, database uint32, key []byte,
 ) (fsm.Watch, error) {
-	s.sleep.awaitEnd()
-	g := s.group.Load()
+	g := s.serving()
 	if g == nil {
 		return fsm.Watch{}, server.ErrNotRun
 	}

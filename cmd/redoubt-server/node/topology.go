@@ -23,8 +23,6 @@ type topology struct {
 	checkedAt atomic.Pointer[time.Time]   // when a peer last knew a metadata leader
 	// onNewer is called with mu held, before a newer map of the same cluster is shown.
 	onNewer func(before, now *slotmap.Map)
-	// beforeChange may delay or refuse a change that is about to be sent: addresses.checkOwnChange.
-	beforeChange func(context.Context, slotmap.Change) error
 
 	mu      sync.Mutex // guards what follows
 	member  *metaraft.Member
@@ -149,9 +147,6 @@ func (t *topology) ReachableWitness(
 
 // Change commits a change in the metadata group and returns when Map shows it.
 func (t *topology) Change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
-	if err := t.beforeChange(ctx, c); err != nil {
-		return nil, err
-	}
 	t.mu.Lock()
 	member := t.member
 	moved := c.Cluster != "" && c.Cluster != t.Map().ClusterID
@@ -175,8 +170,8 @@ func (t *topology) finished() {
 	}
 }
 
-// commit is Change without the checks of blockChanges and beforeChange, for the changes that a join
-// or beforeChange itself makes. member is nil while it is being restarted.
+// commit is Change without the checks of blockChanges, for the changes that a join itself makes.
+// member is nil while it is being restarted.
 func (t *topology) commit(
 	ctx context.Context, member *metaraft.Member, c slotmap.Change,
 ) (*slotmap.Map, error) {

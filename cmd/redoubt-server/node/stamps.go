@@ -1,0 +1,185 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// When a node shows its stamp to its peers, and when its count rises. The rule by which they refuse
+// a copy is in metaraft/identity/copies.go.
+
+const (
+	// stampInterval is how often the count rises while logs or votes change.
+	stampInterval = 10 * time.Second
+	// stampPeers is how many nodes are told of each count, besides those of this node's group.
+	stampPeers = 8
+	// greetTimeout bounds the wait for a connection to a silent peer, or to an address that a node
+	// has left. It is short because a start waits for it.
+	greetTimeout = 500 * time.Millisecond
+	// greetRetry is the pause before a node that has reached no peer tries again.
+	greetRetry = 500 * time.Millisecond
+)
+
+// whyNoPeer is what the log and CLUSTER GROUPS say while awaitsPeer holds.
+const whyNoPeer = "this node has reached no peer since its start, and serves no keys until it " +
+	"does: its files might be an old copy"
+
+// loadStamps reads this node's stamps. The topology must have its first map.
+func (v *addresses) loadStamps() (err error) {
+	v.startMap = v.topology.Map()
+	v.mayServe.Store(!slices.ContainsFunc(v.startMap.Nodes(), func(n *slotmap.Node) bool {
+		return n.ID != v.topology.Self() && !n.Failed
+	}))
+	v.stamps, err = identity.LoadStamps(v.identity, identity.StampDeps{
+		Addr: func(id slotmap.NodeID) string {
+			if n := v.topology.Map().Node(id); n != nil {
+				return v.busAddr(n)
+			}
+			return ""
+		},
+		Ask: func(addr string) (bus.Greeting, error) {
+			ctx, cancel := v.dialForDeadline(addr, greetTimeout)
+			defer cancel()
+			return v.bus.AskStamp(ctx, addr)
+		},
+		Disconnect: func(id slotmap.NodeID) {
+			v.bus.CloseLinks(func(peer bus.Identity) bool { return peer.Node == string(id) })
+		},
+		Fail: v.fail,
+	})
+	return err
+}
+
+// awaitsPeer reports whether this process must serve no keys, because no peer has accepted it yet.
+// It does not wait for peers that were marked as failed before its start, nor after an operator has
+// recovered the cluster or a group, or forgotten all others.
+func (v *addresses) awaitsPeer() bool {
+	if v.mayServe.Load() {
+		return false
+	}
+	m := v.topology.Map()
+	recovered := m.ClusterID != v.startMap.ClusterID ||
+		slices.ContainsFunc(m.Groups(), func(g *slotmap.Group) bool {
+			before := v.startMap.Group(g.ID)
+			return before != nil && before.Generation < g.Generation
+		})
+	if v.stamps.WasAccepted() || recovered || len(m.Nodes()) < 2 {
+		v.mayServe.Store(true)
+	}
+	return !v.mayServe.Load()
+}
+
+// greetPeers makes a handshake with all peers, which ends the node if it is a copy. Only then does
+// it tell them its address. It reports whether this process may be counted.
+func (v *addresses) greetPeers() (passed bool) {
+	needsNone := !v.awaitsPeer()
+	var mu sync.Mutex // guards answered
+	var answered []string
+	callAll(append(v.peerAddrs(), v.contacts()...), func(addr string) {
+		ctx, cancel := v.dialForDeadline(addr, greetTimeout)
+		defer cancel()
+		if v.sendAddresses(ctx, addr, nil) == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			answered = append(answered, addr)
+		}
+	})
+	if v.Err() != nil {
+		return false
+	}
+	callAll(answered, func(addr string) { _ = v.swapAddresses(v.ctx, addr, joinCallTimeout) })
+	return needsNone || len(answered) > 0
+}
+
+// stampLoop counts this process once greetPeers has passed, unless it is counted. Then it raises
+// the count whenever progress has changed within stampInterval, and saves the peers' records.
+func (v *addresses) stampLoop(passed bool, progress func() uint64) {
+	if !passed {
+		v.log.Warn(whyNoPeer)
+	}
+	for ; !passed; passed = v.greetPeers() {
+		if !sleep(v.ctx, greetRetry) {
+			return
+		}
+	}
+	if v.stamps.IsCounted() || v.saveStamps(true) {
+		v.showStamp(v.ctx)
+	}
+	var counted uint64
+	for sleep(v.ctx, replica.UntilAligned(stampInterval)) {
+		now := progress()
+		raise := now != counted || !v.stamps.IsCounted()
+		if v.saveStamps(raise) && raise {
+			counted = now
+			v.showStamp(v.ctx)
+		}
+	}
+}
+
+// saveStamps is Stamps.Save. If it fails the node goes on under the count that it has.
+func (v *addresses) saveStamps(raise bool) (saved bool) {
+	if v.diskRoom() < 0 {
+		return false // the write would give up the space that is held for identity.json
+	}
+	err := v.stamps.Save(v.topology.Map(), raise)
+	if err != nil {
+		v.log.Warn("the stamps file cannot be written", "error", err)
+	}
+	return err == nil
+}
+
+// countStop raises the count of a node that is told to stop.
+func (v *addresses) countStop(ctx context.Context) {
+	if v.Err() == nil && v.stamps.IsCounted() && v.saveStamps(true) {
+		ctx, cancel := context.WithTimeout(ctx, greetTimeout)
+		defer cancel()
+		v.showStamp(ctx)
+	}
+}
+
+// showStamp makes a handshake with the other nodes of this one's group, and with the stampPeers
+// that follow it in the map: open connections carry no stamps.
+func (v *addresses) showStamp(ctx context.Context) {
+	nodes, self := v.topology.Map().Nodes(), v.topology.Self()
+	own := slices.IndexFunc(nodes, func(n *slotmap.Node) bool { return n.ID == self })
+	if own < 0 {
+		return
+	}
+	var addrs []string
+	for i, n := range slices.Concat(nodes[own+1:], nodes[:own]) {
+		if i < stampPeers || n.Group == nodes[own].Group {
+			addrs = append(addrs, v.busAddr(n))
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, v.contactTimeout())
+	defer cancel()
+	callAll(addrs, func(addr string) { _, _ = v.bus.CallMember(ctx, addr, methodWho, nil) })
+}
+
+// methodCallBack asks which process a peer reaches at an address. A node of release 0.2.0 that
+// announces its address does not vote before it has the answer.
+const methodCallBack = "node.call-back"
+
+func (v *addresses) serveCallBack(
+	ctx context.Context, _ bus.Identity, addr []byte,
+) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, joinCallTimeout)
+	defer cancel()
+	them, err := callForInfo(ctx, v.bus.CallMember, string(addr), methodNodeInfo)
+	return []byte(them.Run), err
+}
+
+// inquire calls methodNodeInfo at addr; the result is empty if nobody answers soon.
+func (v *addresses) inquire(addr string, call addrCall) nodeInfo {
+	ctx, cancel := v.dialForDeadline(addr, greetTimeout)
+	defer cancel()
+	them, _ := callForInfo(ctx, call, addr, methodNodeInfo)
+	return them
+}
