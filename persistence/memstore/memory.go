@@ -143,6 +143,16 @@ func (m *Memory) SaveConfig(b []byte) error {
 	return m.write("config", "", func() { m.config = append([]byte{}, b...) })
 }
 
+// RemoveFile removes a file of the data directory, as an operator would, and reports whether there
+// was one.
+func (m *Memory) RemoveFile(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	_, found := m.files[name]
+	delete(m.files, name)
+	return found
+}
+
 // ReadFile returns a file of the data directory.
 func (m *Memory) ReadFile(name string) ([]byte, error) {
 	if err := disk.CheckName(name); err != nil {

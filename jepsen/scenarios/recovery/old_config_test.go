@@ -9,49 +9,23 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 )
 
-// The config file of the node with the only vote in the metadata group is lost, and an old copy is
-// put back, from before that group was rebuilt. The node does not remove what it has of the group.
-func TestOldConfigFileAfterARebuild(t *testing.T) {
-	simtest.Simulate(t, 2, 1, func(t *testing.T, c *sim.Cluster) {
-		stays := 0
-		if c.LeadsMeta(0) {
-			stays = 1
-		}
-		putBack := simtest.BackUpConfig(t, c, stays)
-		c.Kill(1 - stays)
-		simtest.Recover(t, c, stays, 1-stays)
-		simtest.Rejoin(t, c, 1-stays)
-		simtest.Sees(t, c, stays, "before", 0, 1)
-		c.Kill(stays)
-		putBack()
-		if err := c.Start(stays); err != nil {
-			t.Fatal(err)
-		}
-		simtest.Sees(t, c, stays, "after", 0, 1)
-	})
-}
-
-// The same on the last node of a cluster, so that no peer can send the rebuilt map. The node finds
-// it in its data directory.
-func TestOldConfigFileOfTheLastNode(t *testing.T) {
-	simtest.Simulate(t, 2, 1, func(t *testing.T, c *sim.Cluster) {
-		stays := 0
-		if c.LeadsMeta(0) {
-			stays = 1
-		}
-		lost := c.Node(1 - stays).Self()
-		putBack := simtest.BackUpConfig(t, c, stays)
-		c.Kill(1 - stays)
-		takeOverAlone(t, c, stays)
-		simtest.Do(t, c, stays, "CLUSTER", "FORGET", string(lost))
-		simtest.Sees(t, c, stays, "before", stays)
-		c.Kill(stays)
-		putBack()
-		simtest.Restart(t, c, stays)
-		simtest.Sees(t, c, stays, "after", stays)
-		if m := c.Node(stays).Map(); m.User("before") == nil || m.Node(lost) != nil {
-			t.Error("the node goes by the map from before the rebuild")
-		}
+// A node's config file is put back from when it was alone. With it the node would be a cluster of
+// its own again, and take its member of the real metadata group for a leftover.
+func TestOldConfigFileFromBeforeAJoin(t *testing.T) {
+	simtest.Bare(t, 2, func(t *testing.T, c *sim.Cluster) {
+		const joiner = 1
+		simtest.Do(t, c, 0, "CLUSTER", "ADDSLOTS", "0")
+		putOld := simtest.BackUpConfig(t, c, joiner)
+		simtest.Meet(t, c, joiner, 0)
+		simtest.Together(t, c, 2, 0, joiner)
+		c.Stop(joiner)
+		c.Hosts[joiner].Disk.Reopen()
+		putNewest := simtest.BackUpConfig(t, c, joiner)
+		putOld()
+		simtest.Exits(t, c, joiner, "config file is an old copy")
+		putNewest()
+		simtest.Return(t, c, joiner)
+		simtest.Sees(t, c, 0, "after", 0, joiner)
 	})
 }
 
@@ -102,8 +76,13 @@ func TestOldConfigFileHasARevokedPassword(t *testing.T) {
 
 // A master is cut off, and does not notice: a long time-out stands for a pause here. Its replica
 // succeeds it, hands over, moves away and removes its copy. By an old config file that node would
-// be an empty member of the group again, and the two would be a majority.
+// be an empty member of the group again, and the two would be a majority. The metadata log may know
+// better, but need not.
 func TestOldConfigFileGivesNoMajorityToADeposedMaster(t *testing.T) {
+	simtest.NotedOrNot(t, testOldConfigFileAndADeposedMaster)
+}
+
+func testOldConfigFileAndADeposedMaster(t *testing.T, noted bool) {
 	simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
 		const deposed, other, moved, successor = 0, 1, 3, 4
 		id, key := sim.GroupOf(c, deposed), sim.KeyOf(0)
@@ -127,6 +106,9 @@ func TestOldConfigFileGivesNoMajorityToADeposedMaster(t *testing.T) {
 
 		c.Kill(moved)
 		putBack()
+		if !noted {
+			simtest.LoseAppliedVersion(t, c, moved)
+		}
 		c.Net.HealAll()
 		for _, h := range c.AllBut(deposed, moved) {
 			c.Net.CutBoth(c.Name(h), c.Name(deposed))
@@ -141,17 +123,4 @@ func TestOldConfigFileGivesNoMajorityToADeposedMaster(t *testing.T) {
 				simtest.Do(t, c, deposed, "SET", key, "lost"))
 		}
 	})
-}
-
-// takeOverAlone is what an operator does with the one that is left of two nodes.
-func takeOverAlone(t *testing.T, c *sim.Cluster, stays int) {
-	t.Helper()
-	if !sim.Until(5*time.Second, func() bool {
-		return c.Node(stays).MetaLeader() == c.Node(stays).Self()
-	}) {
-		simtest.Refused(t, c, stays, "RECOVER", "CLUSTER", "FAILOVER", "TAKEOVER")
-		simtest.Recover(t, c, stays, 1-stays)
-		return
-	}
-	simtest.TakeOver(t, c, stays)
 }
