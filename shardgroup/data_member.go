@@ -37,6 +37,7 @@ type member struct {
 	dropped   atomic.Bool   // there is no state: during Restore, and after Close
 	termSeen  atomic.Uint64 // term of the latest applied NewTerm entry of this process
 	restores  atomic.Uint64 // how many snapshots were loaded
+	changed   atomic.Uint64 // see Group.LastChange
 	growth    logGrowth
 
 	savedKeyBytes atomic.Uint64      // keyBytesOf the state that was last written or loaded
@@ -101,6 +102,9 @@ func (m *member) Apply(index, term uint64, data []byte) {
 	r := m.replica.Load()
 	machine.SetPast(!mine && (r == nil || r.IsPast(index)))
 	before := machine.Now()
+	if h.Kind != fsm.KindTick {
+		m.changed.Store(index)
+	}
 	if h.Kind == fsm.KindDigest {
 		m.digests.announce(index)
 	}

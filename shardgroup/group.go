@@ -356,3 +356,12 @@ func short(id slotmap.GroupID) string {
 	}
 	return string(id)
 }
+
+// LastChange returns the index of the last entry that this process has applied, other than a tick.
+// It stands still in an idle group.
+func (g *Group) LastChange() uint64 {
+	if g.Witness() {
+		return g.witness.changed.Load()
+	}
+	return g.member.changed.Load()
+}

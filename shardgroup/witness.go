@@ -59,6 +59,7 @@ type witness struct {
 	halted  error         // why an entry could not be decoded; only the applier uses it
 	applied atomic.Uint64
 	safe    atomic.Uint64 // every data member has the log on disk up to here
+	changed atomic.Uint64 // see Group.LastChange
 	growth  logGrowth
 }
 
@@ -81,6 +82,8 @@ func (w *witness) Apply(index, term uint64, data []byte) {
 			return
 		}
 		w.advance(tick.SafeIndex)
+	} else {
+		w.changed.Store(index)
 	}
 	w.applied.Store(index)
 	w.growth.add(len(data))

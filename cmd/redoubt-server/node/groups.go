@@ -394,13 +394,14 @@ func (gs *groups) runningNow() []*shardgroup.Group {
 	return nil
 }
 
-// progress returns a number that changes with the logs and the terms of the members that run here.
+// progress returns a number that changes with the logs and the terms of the members that run here,
+// except by the ticks of an idle group.
 func (gs *groups) progress() (sum uint64) {
 	if member := gs.topology.metaMember(); member != nil {
 		sum = member.Replica().LastIndex() + member.Replica().Term()
 	}
 	for _, g := range gs.runningNow() {
-		sum += g.Replica().LastIndex() + g.Replica().Term()
+		sum += g.LastChange() + g.Replica().SnapshotIndex() + g.Replica().Term()
 	}
 	return sum
 }

@@ -47,6 +47,9 @@ func (n *Node) Unsettled() string {
 	if member.Group() != n.Map().MetaGroup() {
 		return "its member is still in the metadata group from before a rebuild"
 	}
+	if n.addresses.awaitsPeer() {
+		return whyNoPeer
+	}
 	why := cmp.Or(n.inspector.groupPending(), member.Pending())
 	if why == "" && n.groups.restarts.Load() > 0 {
 		return "it has yet to restart its members for a new cluster-node-timeout"

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -124,11 +125,17 @@ func TestCloneBesideItsOriginal(t *testing.T) {
 		for _, host := range []int{pairedMaster, itsReplica, loneMaster} {
 			for _, whole := range []bool{true, false} {
 				name := c.Node(host).ServerID()
-				clone := addCopy(c, c.Hosts[host].Disk.Copy())
+				clone := &sim.Host{Name: "10.255.0.1", Disk: c.Hosts[host].Disk.Copy()}
 				if !whole {
-					c.Wipe(clone, false)
+					c.WipeHost(clone, false)
 				}
-				simtest.Exits(t, c, clone, "another process that runs as this node")
+				err := c.StartOn(clone, host)
+				if err == nil {
+					clone.Node.Kill()
+				}
+				if err == nil || !strings.Contains(err.Error(), "another process") {
+					t.Errorf("whole %t: the start of a clone of host %d: %v", whole, host, err)
+				}
 				n := c.Node(2).Map().ByServerID(name)
 				if n == nil || n.Host != c.IP(host) {
 					t.Errorf("whole %t: the clone has taken the place of host %d", whole, host)

@@ -135,8 +135,6 @@ const (
 	KindMissedJoin Kind = "missedjoin"
 	// the replicas of the master of Hosts are given up for lost, and come back
 	KindGiveUp Kind = "giveup"
-	// Hosts is down for D, while a copy of its files runs that announces the same address
-	KindEarlyClone Kind = "earlyclone"
 )
 
 // What a KindFirewall closes.

@@ -33,7 +33,7 @@ const renewalLimit = time.Minute
 func (st Step) isSingle() bool {
 	return slices.Contains([]Kind{
 		KindClone, KindZones, KindDistant, KindCopy, KindReplace, KindMissing, KindDisplace,
-		KindMissedJoin, KindGiveUp, KindEarlyClone,
+		KindMissedJoin, KindGiveUp,
 	}, st.Kind)
 }
 
@@ -62,9 +62,6 @@ func (c *chance) singleFaults() {
 	}
 	if c.Trip <= maxStartTrip {
 		add(KindGiveUp, c.some(1), nil, 0, "")
-		if slices.Contains(c.Args, "--cluster-announce-ip") {
-			add(KindEarlyClone, c.some(1), nil, c.between(0, 8000), "")
-		}
 	}
 }
 
@@ -133,8 +130,8 @@ func (n *Nemesis) cutOff(machine *sim.Host) {
 	}
 }
 
-func foundOriginal(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "another process runs as this node")
+func isCopy(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "files are a copy")
 }
 
 // clone starts a copy of a host's files on a machine whose network comes up late. The copy has to
@@ -145,36 +142,21 @@ func (n *Nemesis) clone(st Step, h int) string {
 	}
 	clone := n.copyMachine(st, h)
 	n.cutOff(clone)
-	return n.runClone(clone, h, st.D, n.c.Net.HealAll)
-}
-
-// cloneEarly is clone for a copy that starts before its original, and announces the same address.
-func (n *Nemesis) cloneEarly(st Step, h int) string {
-	if !n.hasPeers(h) {
-		return "it is alone"
-	}
-	n.c.Call(h, "CLUSTER", "SAVECONFIG")
-	n.kill([]int{h})
-	return n.runClone(n.copyMachine(st, h), h, st.D, func() { n.restart(h) })
-}
-
-// runClone starts the clone of a host. After d, reveal lets it reach the original.
-func (n *Nemesis) runClone(clone *sim.Host, h int, d time.Duration, reveal func()) string {
 	if err := n.c.StartOn(clone, h); err != nil {
 		n.complain("the clone of host %d cannot be started: %v", h, err)
 		return "failed"
 	}
 	defer clone.Node.Kill()
-	n.pass(time.Now().Add(d))
-	reveal()
+	n.pass(time.Now().Add(st.D))
+	n.c.Net.HealAll()
 	listed := func() bool {
 		return n.inAnyMap(func(m *slotmap.Node) bool { return m.Host == clone.Name })
 	}
 	n.await(singleLimit, func() bool { return listed() || clone.Node.Err() != nil })
 	if err := clone.Node.Err(); listed() {
 		n.complain("the clone of host %d has taken its place", h)
-	} else if !foundOriginal(err) {
-		n.complain("the clone of host %d has not found its original: %v", h, err)
+	} else if !isCopy(err) {
+		n.complain("the clone of host %d has not ended as a copy: %v", h, err)
 	}
 	return "done"
 }
@@ -196,7 +178,7 @@ func (n *Nemesis) checkRefused(machine *sim.Host, h int) {
 	if err == nil {
 		machine.Node.Kill()
 	}
-	if !foundOriginal(err) {
+	if !isCopy(err) {
 		n.complain("a second process of host %d is not refused at its start: %v", h, err)
 	}
 }

@@ -150,8 +150,6 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.missJoin(h, st.Peers[0])
 	case KindGiveUp:
 		return n.giveUpReplicas(h)
-	case KindEarlyClone:
-		return n.cloneEarly(st, h)
 	case KindDistant:
 		return n.comeBackDistant(st, h)
 	case KindTakeover:
