@@ -112,7 +112,8 @@ func (s *Stamps) Save(m *slotmap.Map, raise bool) error {
 	if raise {
 		own = own.raised()
 	}
-	if err := saveStamps(s.identity.storage, storedStamps{Runs: own.runs, Peers: records}); err != nil {
+	file := storedStamps{Runs: own.runs, Peers: records}
+	if err := saveStamps(s.identity.storage, file); err != nil {
 		return err
 	}
 	s.written = records
@@ -124,7 +125,9 @@ func (s *Stamps) Save(m *slotmap.Map, raise bool) error {
 func (s *Stamps) recordsOf(m *slotmap.Map) map[string]run {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.processes, func(id slotmap.NodeID, _ uint64) bool { return m.Node(id) == nil })
+	maps.DeleteFunc(s.processes, func(id slotmap.NodeID, _ uint64) bool {
+		return m.Node(id) == nil
+	})
 	maps.DeleteFunc(s.records, func(id string, _ run) bool { return m.ByServerID(id) == nil })
 	return maps.Clone(s.records)
 }
@@ -172,7 +175,8 @@ func (s *Stamps) judge(g bus.Greeting, peer stamp) error {
 	if peer.process == current || !known && peer.process == seen.ID {
 		return nil
 	}
-	if addr := s.deps.Addr(id); addr != "" && addr != g.Dialed && s.otherRuns(id, addr, peer.process) {
+	addr := s.deps.Addr(id)
+	if addr != "" && addr != g.Dialed && s.otherRuns(id, addr, peer.process) {
 		return fmt.Errorf("%w, at %s", bus.ErrStillRuns, addr)
 	}
 	return nil

@@ -70,7 +70,7 @@ func (b *Bus) judgeCallee(h *preamble, peer Identity, addr string, err error) er
 	case len(h.stamp) == 0:
 	case err == nil:
 		return b.deps.Stamps.Accept(callee)
-	case IsCopy(err) && bytes.Equal(h.stamp, b.deps.Stamps.Own()): // or a later one has overtaken it
+	case IsCopy(err) && bytes.Equal(h.stamp, b.deps.Stamps.Own()): // or it was overtaken
 		b.deps.Stamps.Refused(callee, err)
 	}
 	return err

@@ -221,7 +221,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 }
 
 // startCluster brings up the bus and the metadata group. Peers may call as soon as the bus
-// listens, so the callbacks in bus.Deps must be usable by then. greeted is the result of greetPeers.
+// listens, so the callbacks in bus.Deps must be usable by then. greeted is from greetPeers.
 func (n *Node) startCluster() (greeted bool, err error) {
 	b, err := bus.Open(bus.Deps{
 		Network: sleepingNetwork{n.dep.Bus, n.admin.sleep}, Logger: n.log,
