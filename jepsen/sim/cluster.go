@@ -47,7 +47,7 @@ type Cluster struct {
 	Log    *slog.Logger
 	Loads  []interface{ Stop() }
 	Pace   *pace         // of the clients
-	Losses Losses        // that TAKEOVERs excuse
+	Losses Losses        // that recoveries excuse
 	seed   uint64        // of the disk that was made last
 	moves  int           // how many new addresses were given out
 	DNSLag time.Duration // how long a name leads to the former address of a host that has moved

@@ -199,7 +199,7 @@ func (c *Cluster) Running() []int {
 	return slices.DeleteFunc(c.AllBut(), func(h int) bool { return c.Hosts[h].Node == nil })
 }
 
-// OnlyOn lists the data groups whose leader has applied, and so may have acknowledged, an entry
+// OnlyOn lists the data groups whose leader has committed, and so may have acknowledged, an entry
 // that is on no disk but those of some hosts.
 func (c *Cluster) OnlyOn(hosts ...int) (groups []slotmap.GroupID) {
 	for _, i := range c.Running() {
@@ -207,6 +207,11 @@ func (c *Cluster) OnlyOn(hosts ...int) (groups []slotmap.GroupID) {
 			last, ok := c.Node(i).Applied(l)
 			if !ok {
 				continue
+			}
+			for _, g := range c.Node(i).Groups() {
+				if g.ID == l.Group {
+					last.Index = max(last.Index, g.CommitIndex) // a replica may have applied it
+				}
 			}
 			term, _ := c.Hosts[i].Disk.Holds(last.Store, last.Index)
 			if !slices.ContainsFunc(c.AllBut(hosts...), func(h int) bool {

@@ -60,3 +60,11 @@ func (p Plan) Says(texts ...string) bool {
 }
 
 func (p Plan) String() string { return strings.Join(p.Lines, "\n") }
+
+// Loses returns the slots for which the plan does not use all that the survivors have.
+func (p Plan) Loses() (slots []slotmap.Range) {
+	if p.Says("left out") || p.Says("given up") {
+		return []slotmap.Range{{End: SlotCount - 1}}
+	}
+	return nil
+}

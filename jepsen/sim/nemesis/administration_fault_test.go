@@ -168,7 +168,7 @@ func (g *changingGroup) injectFault() bool {
 	if victim < 0 || g.rng.IntN(4) == 0 {
 		victim = g.oneOf(g.voters())
 	}
-	if !g.survives(victim) || !g.metaSurvives(g.master, []int{victim}) {
+	if !g.survives(victim) || !g.metaSurvives(victim) {
 		g.note("no fault: host %d cannot be spared", victim)
 		return false
 	}
@@ -302,6 +302,17 @@ func (g *changingGroup) survives(lost int) bool {
 		h := slices.Index(g.nodes, n)
 		return h != lost && g.isWell(h)
 	})
+}
+
+// metaSurvives reports whether a majority of the metadata group's voters runs on without a host.
+func (g *changingGroup) metaSurvives(victim int) bool {
+	voters, left := g.c.Node(g.master).MetaVoters(), 0
+	for _, h := range g.c.Running() {
+		if h != victim && slices.Contains(voters, g.c.Node(h).Self()) {
+			left++
+		}
+	}
+	return 2*left > len(voters)
 }
 
 func (g *changingGroup) voters() []int   { return g.servers(true) }

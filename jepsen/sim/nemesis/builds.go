@@ -58,7 +58,7 @@ func (n *Nemesis) cameTooLate(h int, err error) bool {
 func (n *Nemesis) upgrade() {
 	n.builds = nil
 	for h, host := range n.c.Hosts {
-		if host.Newest == 0 {
+		if host.Newest == 0 || n.staysDown(h) {
 			continue
 		}
 		n.stop(h)

@@ -51,7 +51,7 @@ const (
 	streamOperators   = 5
 	streamMigrations  = 6
 	streamDoubleFault = 7
-	streamMetaLosses  = 8
+	streamRecoveries  = 8
 	streamBuilds      = 18
 	streamWorkloads   = 19
 	streamAmbushes    = 20
@@ -105,6 +105,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.plant(length)
 	c.doubleFaults(length)
 	c.administer(length)
+	c.recoveries(length)
 	c.clocks(length)
 	c.fullDisks(length)
 	c.wrongBits(length)
@@ -160,17 +161,12 @@ func (c *chance) dropUndecidable() {
 	}
 }
 
-// addDisaster adds one of the faults that take long to some schedules.
+// addDisaster adds a fault that takes long to some schedules.
 func (c *chance) addDisaster(length time.Duration) {
 	c.drawFrom(streamDisaster)
 	at := time.Duration(c.Int64N(int64(length))).Round(time.Millisecond)
-	switch c.IntN(6) {
-	case 0:
+	if c.one(6) {
 		c.outlast(at)
-	case 1:
-		if c.Hosts > c.Masters {
-			c.takeover(at)
-		}
 	}
 }
 

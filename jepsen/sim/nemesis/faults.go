@@ -139,21 +139,6 @@ func (c *chance) outlast(at time.Duration) {
 	c.add(at+c.between(5000, 10000), KindStart, []int{peer}, nil, 0)
 }
 
-// takeover lets a group be rebuilt from one member. The others come back while that goes on, or
-// later, one after the other, and are killed again before they have caught up.
-func (c *chance) takeover(at time.Duration) {
-	c.add(at, KindTakeover, []int{c.Masters + c.IntN(c.Hosts-c.Masters)}, nil, 0)
-	at += c.between(3000, 12000)
-	back := c.Perm(c.Hosts + c.Spares)
-	for _, h := range back {
-		at += c.between(0, 1000)
-		c.add(at, KindStart, []int{h}, nil, 0)
-	}
-	if c.one(2) {
-		c.kill(at+c.between(0, 2000), back[:1+c.IntN(c.Hosts)])
-	}
-}
-
 // isolate cuts a host off from all others, half the time from the clients too.
 func (c *chance) isolate(at time.Duration) {
 	h := c.anyHost()

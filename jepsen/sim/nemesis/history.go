@@ -92,7 +92,7 @@ func (h *History) Ops() []Op {
 	return slices.Clone(h.ops)
 }
 
-// Kept is Ops without the keys whose first operations a TAKEOVER may have undone.
+// Kept is Ops without the keys whose first operations a recovery may have undone.
 func (h *History) Kept(l *sim.Losses) []Op {
 	ops := h.Ops()
 	lost := make(map[string]bool)

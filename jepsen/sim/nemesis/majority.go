@@ -30,7 +30,7 @@ func (n *Nemesis) canReset(h int) bool {
 func (n *Nemesis) canSpare(h int, but slotmap.GroupID) bool {
 	node := n.c.Hosts[h].Node
 	lost, groups := n.lostWith(h), node.Groups()
-	if n.takeovers.Load() > 0 { // a TAKEOVER leaves a group one voter, which may be any member
+	if n.incident != nil { // a recovery leaves a group one voter, which may be any member
 		return false
 	}
 	if !runsAllMembers(node.Map(), node.ServerID(), groups) {
@@ -120,30 +120,27 @@ func (v votes) majority() (yes, sure bool) {
 }
 
 // leaderOf is a group as its latest leader sees it, nil if there is none among the nodes that run,
-// or if it may have to take back its latest change of the members.
-// Every cluster has a metadata group, that of a spare alone too; one that was rebuilt is later than
-// what is left of the old one.
+// if another member knows a later term, or if it may have to take back its latest change of the
+// members. Every cluster has a metadata group, that of a spare alone too.
 func (n *Nemesis) leaderOf(
 	clusterID string, meta bool, id slotmap.GroupID,
 ) (best *cluster.GroupStatus) {
-	rebuilt, changes := uint64(0), false
+	changes, term := false, uint64(0)
 	for _, host := range n.c.Hosts {
 		if host.Node == nil || host.Node.Map().ClusterID != clusterID {
 			continue
 		}
-		if at := host.Node.Map().MetaGroup(); meta && at > rebuilt {
-			rebuilt, best = at, nil
-		} else if meta && at < rebuilt {
-			continue
-		}
 		for _, g := range host.Node.Groups() {
-			if (g.Kind == cluster.GroupMeta) == meta && g.ID == id && leads(g) &&
-				(best == nil || g.Term > best.Term) {
+			if (g.Kind == cluster.GroupMeta) != meta || g.ID != id {
+				continue
+			}
+			term = max(term, g.Term)
+			if leads(g) && (best == nil || g.Term > best.Term) {
 				best, changes = &g, host.Node.ChangesMembers(meta, id)
 			}
 		}
 	}
-	if changes {
+	if changes || best != nil && best.Term < term {
 		return nil
 	}
 	return best

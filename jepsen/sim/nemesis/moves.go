@@ -110,6 +110,7 @@ func (n *Nemesis) migrate(number uint16, to int, cancel time.Duration) string {
 // MovedKey is the key of a round whose slot moves.
 func MovedKey(round int) string { return fmt.Sprintf("reg:%s:%d", theTag, round) }
 
+// MovedSlot is the slot of these keys.
 func MovedSlot() uint16 { return slotmap.KeySlot([]byte(MovedKey(0))) }
 
 // moving uses the key whose slot moves. It is deleted as often as it is written, and each answer
@@ -186,14 +187,14 @@ func (t *Traffic) clearMoved() {
 	}
 }
 
-// HostOf is the host on which a node runs, -1 for none.
+// hostOf is the host on which a node runs, -1 for none.
 func (n *Nemesis) hostOf(id slotmap.NodeID) int {
 	return slices.IndexFunc(n.c.Hosts, func(h *sim.Host) bool {
 		return h.Node != nil && h.Node.Self() == id
 	})
 }
 
-// MasterOf is the host of a running host's master, or that host itself if no such master runs.
+// masterOf is the host of a running host's master, or that host itself if no such master runs.
 func (n *Nemesis) masterOf(h int) int {
 	node := n.c.Hosts[h].Node
 	if g := node.Map().GroupOf(node.Self()); g != nil {

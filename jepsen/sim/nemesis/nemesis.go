@@ -47,8 +47,11 @@ type Nemesis struct {
 	began     time.Time
 	asked     time.Time // when a master was last asked whether it serves
 	Commands  sync.WaitGroup
-	healed    atomic.Bool           // all faults are over
-	takeovers atomic.Int64          // how many operators are sending TAKEOVER
+	healed    atomic.Bool             // all faults are over
+	incident  *incident               // that is under way; see recoveries.go
+	named     map[slotmap.NodeID]bool // nodes that a plan for the whole cluster has named lost
+	trap      atomic.Pointer[trap]
+	trapped   sync.Map              // hosts whose process the trap has killed
 	failing   map[int]bool          // hosts whose disk fails
 	suspect   map[int]bool          // hosts whose disk has failed since their start
 	damaged   map[int]bool          // hosts whose files have had a wrong bit since their start
@@ -79,7 +82,7 @@ func NewNemesis(c *sim.Cluster, s *Schedule) *Nemesis {
 		work: newWork(c, s.Seed), hits: make(Hits), damaged: make(map[int]bool),
 		failing: make(map[int]bool), suspect: make(map[int]bool), ended: make(map[int]time.Time),
 		dying: make(map[int]chan struct{}), ids: make(map[int]string),
-		resetting: make(map[int]int), met: make(map[int]bool),
+		resetting: make(map[int]int), met: make(map[int]bool), named: make(map[slotmap.NodeID]bool),
 		builds: rollBuilds(s.Seed), started: make(map[int]time.Time),
 		leaves: make(map[int]time.Time), received: make(map[int]time.Time),
 	}
@@ -140,6 +143,7 @@ func (n *Nemesis) Heal() {
 	}
 	n.upgrade()
 	n.supervise()
+	n.awaitIncident()
 	n.awaitPlanted()
 	n.addMemory()
 	n.healed.Store(true)
@@ -233,11 +237,11 @@ func (n *Nemesis) pass(until time.Time) {
 
 // look checks what must hold at every moment, and restarts nodes that have ended.
 func (n *Nemesis) look() {
-	n.c.Losses.Look(n.c)
 	n.owners.Look(n.c)
 	n.countCopies()
 	n.checkClosedMembers()
 	n.supervise()
+	n.advanceIncident()
 	n.askMaster()
 }
 
@@ -259,6 +263,11 @@ func (n *Nemesis) supervise() {
 			}
 			continue
 		}
+		if n.wasTrapped(h) {
+			n.kill([]int{h})
+			n.ended[h] = time.Now()
+			continue
+		}
 		if n.c.Deadly.HasKilled(h) {
 			n.kill([]int{h})
 			n.ended[h] = time.Now()
@@ -272,7 +281,8 @@ func (n *Nemesis) supervise() {
 			err := host.Node.Err()
 			n.kill([]int{h})
 			n.ended[h] = time.Now()
-			if n.suspect[h] || n.c.Deadly.HasKilled(h) || n.cameTooLate(h, err) ||
+			if n.foundLost(h, err) || n.suspect[h] || n.c.Deadly.HasKilled(h) ||
+				n.cameTooLate(h, err) ||
 				n.foundDamage(h, err) {
 				n.note("host %d ended itself: %v", h, err)
 			} else {
@@ -289,6 +299,9 @@ func (n *Nemesis) start(h int) string {
 	if n.c.Hosts[h].Node != nil {
 		return "it runs"
 	}
+	if n.staysDown(h) {
+		return "it is lost"
+	}
 	if dying := n.dying[h]; dying != nil {
 		<-dying
 	}
@@ -297,7 +310,8 @@ func (n *Nemesis) start(h int) string {
 	switch err := n.startBuild(h); {
 	case err == nil:
 		return "done"
-	case n.failing[h], n.c.Deadly.HasKilled(h), persistence.IsDiskFull(err),
+	case n.foundLost(h, err), n.wasTrapped(h), n.failing[h], n.c.Deadly.HasKilled(
+		h), persistence.IsDiskFull(err),
 		errors.Is(err, persistence.ErrCorrupt) && n.repair(h):
 		n.ended[h] = time.Now()
 		return err.Error()
@@ -309,7 +323,7 @@ func (n *Nemesis) start(h int) string {
 }
 
 func (n *Nemesis) restart(h int) {
-	if n.c.Hosts[h].Node == nil {
+	if n.c.Hosts[h].Node == nil && !n.staysDown(h) {
 		n.note("start of host %d: %s", h, n.start(h))
 	}
 }
@@ -325,6 +339,7 @@ func (n *Nemesis) kill(hosts []int) {
 			continue
 		}
 		host.Node = nil
+		n.trapped.Delete(h)
 		host.Disk.Crash()
 		n.c.Net.Crash(host.Name)
 		gone := make(chan struct{})
@@ -336,7 +351,7 @@ func (n *Nemesis) kill(hosts []int) {
 	}
 }
 
-// CutPower is kill, and what only the operating systems had is lost: also what a node had
+// cutPower is kill, and what only the operating systems had is lost: also what a node had
 // written that was killed before. Every other time all their logs end in a part of an append.
 func (n *Nemesis) cutPower(hosts []int) {
 	n.powerCuts++
@@ -395,20 +410,20 @@ func (n *Nemesis) SetDisk(h int, d time.Duration) {
 	if d >= standstill {
 		standsStill = func() { time.Sleep(d) }
 	}
-	n.c.Hosts[h].Disk.SetFault(fault)
+	n.setFault(h, fault)
 	n.c.Hosts[h].Disk.SetStandstill(standsStill)
 }
 
 func (n *Nemesis) failDisk(h int) {
 	n.failing[h], n.suspect[h] = true, true
-	n.c.Hosts[h].Disk.SetFault(func(string, string) error { return errDisk })
+	n.setFault(h, func(string, string) error { return errDisk })
 }
 
 // failSync fails the next synced write to one of a host's logs, and no other.
 func (n *Nemesis) failSync(h int) {
 	n.failing[h], n.suspect[h] = true, true
 	var failed atomic.Bool
-	n.c.Hosts[h].Disk.SetFault(func(what, _ string) error {
+	n.setFault(h, func(what, _ string) error {
 		time.Sleep(n.schedule.Disk)
 		if what == "log" && !failed.Swap(true) {
 			return errDisk
@@ -421,7 +436,7 @@ func (n *Nemesis) failSync(h int) {
 // file, and for nothing else.
 func (n *Nemesis) fillDisk(h int) {
 	n.c.Hosts[h].Full.Store(true)
-	n.c.Hosts[h].Disk.SetFault(func(what, _ string) error {
+	n.setFault(h, func(what, _ string) error {
 		if what == "log" || what == "stable" || what == "config" {
 			return nil
 		}

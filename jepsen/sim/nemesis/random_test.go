@@ -100,6 +100,7 @@ func (r *run) play(t *testing.T) {
 	r.n = NewNemesis(c, r.s)
 	defer r.n.Commands.Wait()
 	r.load = sim.StartLoad(c, 2, r.s.Seed)
+	r.load.GuardLastCopies()
 	r.traffic = StartTraffic(c, 6, r.s.Hosts, r.s.Seed)
 	r.n.load, r.n.traffic = r.load, r.traffic
 	r.playFaults(t)

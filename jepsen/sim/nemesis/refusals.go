@@ -38,10 +38,6 @@ func (n *Nemesis) askMaster() {
 	if !ok || m.State() != slotmap.StateOK {
 		return
 	}
-	// a rebuilt map has missed that the slot is this group's, which has yet to claim it
-	if own := m.GroupOf(node.Self()); m.MetaGroup() != 0 && own != nil && own.ID != m.Owner(slot) {
-		return
-	}
 	n.Commands.Go(func() {
 		conn, err := client.Open(context.Background(), n.c.Dial, n.c.Addr(master), askTimeout)
 		if err != nil {

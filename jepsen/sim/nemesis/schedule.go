@@ -18,9 +18,8 @@ import (
 //     redoubt-jepsen.
 //  3. The Nemesis does each step at its time (steps.go), and each ambush when some host is in its
 //     state (states.go). It skips a step that would destroy more disks than a group survives
-//     (majority.go). Where it has an operator use TAKEOVER, it notes which writes may be lost
-//     (takeover.go), and the checks excuse those.
-//  4. Every 20 ms it checks that no slot has two masters and no term two leaders (owners.go), and
+//     (majority.go). The exception is a lost majority that an operator recovers (recoveries.go).
+//  4. Every 20 ms it checks that no slot has two masters and no term two leaders (sim.Owners), and
 //     that a majority of disks has what a master has applied (copies.go). It restarts nodes that
 //     have ended, and complains if no fault explains their end.
 //  5. It ends all faults. Then every group has to take writes again, and the cluster has to settle.
@@ -103,9 +102,10 @@ const (
 	KindReplicate Kind = "replicate"
 	KindForget    Kind = "forget" // CLUSTER FORGET of Hosts, sent to the first of Peers
 	KindPace      Kind = "pace"   // the clients think for D on average from now on
-	// kill all others of the host's group, which then takes over, if the metadata group can bear
-	// that
-	KindTakeover Kind = "takeover"
+	// The incidents of recoveries.go, with the mishap What. A trap strikes at the Dth write.
+	KindTakeover   Kind = "takeover"   // all others of the host's group are lost; TAKEOVER
+	KindRecover    Kind = "recover"    // a majority of its group is lost; RECOVER
+	KindRecoverAll Kind = "recoverall" // a majority of the metadata group is lost; RECOVER
 	// write an entry at which the processes of Hosts die whenever they apply it
 	KindPlant Kind = "plant"
 	// CLUSTER RESET, with D HARD, if the host's groups can bear that

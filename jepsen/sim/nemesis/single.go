@@ -336,7 +336,7 @@ func (n *Nemesis) missJoin(h, spare int) string {
 
 // giveUpReplicas kills a master's replicas, which are a majority of its group. An operator goes on
 // without them, and then they start again. They have to begin anew, and are added again. The master
-// has all writes, so this TAKEOVER excuses nothing: if they serve, the usual checks find it.
+// has all writes, so this recovery excuses nothing: if they serve, the usual checks find it.
 func (n *Nemesis) giveUpReplicas(h int) string {
 	if !n.hasPeers(h) {
 		return "it is alone"
@@ -347,24 +347,25 @@ func (n *Nemesis) giveUpReplicas(h int) string {
 	if len(lost) < 2 {
 		return "its replicas are no majority"
 	}
-	commands := [][]string{{"CLUSTER", "FAILOVER", "TAKEOVER"}}
-	if !n.metaSurvives(master, lost) {
-		commands = slices.Insert(commands, 0, []string{"CLUSTER", "REBUILD-METADATA", "FORCE"})
-	}
+	var ids []slotmap.NodeID
 	for _, o := range lost {
 		n.c.Call(o, "CLUSTER", "SAVECONFIG")
-		commands = append(commands, []string{"CLUSTER", "FORGET", string(n.c.Node(o).Self())})
+		ids = append(ids, n.c.ID(o))
 	}
 	n.kill(lost)
-	ok := true
-	for _, words := range commands {
-		ok = ok && n.insist(master, words...)
+	ok := n.recover(master, ids)
+	for _, id := range ids {
+		ok = ok && n.insist(master, "CLUSTER", "FORGET", string(id))
 	}
 	n.do(Step{Kind: KindStart, Hosts: lost})
 	if !ok {
 		return "failed"
 	}
-	if !n.await(singleLimit, func() bool { return !slices.ContainsFunc(lost, n.atHome) }) {
+	if !n.await(singleLimit, func() bool {
+		return !slices.ContainsFunc(lost, func(o int) bool {
+			return n.c.Node(o) == nil || n.atHome(o)
+		})
+	}) {
 		n.complain("hosts %v do not learn that they are forgotten", lost)
 		return "failed"
 	}
@@ -373,6 +374,22 @@ func (n *Nemesis) giveUpReplicas(h int) string {
 		n.insist(o, "CLUSTER", "REPLICATE", string(n.c.Node(master).Self()))
 	}
 	return "done"
+}
+
+// recover repeats PREPARE and COMMIT until they succeed, and complains if they never do.
+func (n *Nemesis) recover(h int, lost []slotmap.NodeID) bool {
+	var err error
+	if !n.await(singleLimit, func() bool {
+		var plan sim.Plan
+		if plan, err = n.c.Prepare(h, lost); err == nil {
+			n.note("host %d has made %s", h, strings.Join(plan.Lines, " | "))
+			err = n.c.Commit(plan)
+		}
+		return err == nil
+	}) {
+		n.complain("host %d refuses to recover: %v", h, err)
+	}
+	return err == nil
 }
 
 // awaitSteadyVotes waits until the metadata group has had the same voters for a second. A cluster

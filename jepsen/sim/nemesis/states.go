@@ -49,7 +49,7 @@ const (
 	whileReplacing  = "replacing"  // that, while a voter is down or has lost its disk
 	whileOldMap     = "old-map"    // another host has a newer map
 	whileMigrating  = "migrating"  // slots come or go; for the metadata group, anywhere
-	whileRebuilt    = "rebuilt"    // hosts differ on whether the group has been rebuilt
+	whileRebuilt    = "rebuilt"    // hosts differ on whether the group has been recovered
 )
 
 // hostState is a host's role in one of its groups, and one condition of that group.
@@ -236,7 +236,7 @@ func (n *Nemesis) mapsDiffer(m *slotmap.Map, group slotmap.GroupID) (newer, rebu
 		other := n.c.Hosts[h].Node.Map()
 		newer = newer || other.Version > m.Version
 		if group == "" {
-			rebuilt = rebuilt || other.MetaGroup() != m.MetaGroup()
+			rebuilt = rebuilt || other.ClusterID != m.ClusterID
 		} else if ours, theirs := m.Group(group), other.Group(group); ours != nil && theirs != nil {
 			rebuilt = rebuilt || ours.Generation != theirs.Generation
 		}

@@ -152,8 +152,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.giveUpReplicas(h)
 	case KindDistant:
 		return n.comeBackDistant(st, h)
-	case KindTakeover:
-		return n.loseMajority(h)
+	case KindTakeover, KindRecover, KindRecoverAll:
+		return n.loseMajority(st, h)
 	case KindReplicate, KindForget, KindClear, KindGive, KindMigrate, KindReshard, KindClaim:
 		return n.member(st, h)
 	}
@@ -191,6 +191,8 @@ func (n *Nemesis) lateFailover(h int, d time.Duration) string {
 // there: clients would take any other cluster for a part of theirs.
 func (n *Nemesis) meet(h, other int) string {
 	switch stays, otherStays := n.staysHome(h), n.staysHome(other); {
+	case n.isLost(h) || n.isLost(other):
+		return "one of them is lost"
 	case !stays && !otherStays:
 		return "they would be another cluster, which the clients would take for this one"
 	case !stays:
@@ -212,10 +214,11 @@ func (n *Nemesis) staysHome(h int) bool {
 }
 
 // atHome reports whether a host is in the cluster that the clients write to: spares are not, nor
-// who was forgotten.
+// who was forgotten, nor a victim of an incident.
 func (n *Nemesis) atHome(h int) bool {
 	node := n.c.Hosts[h].Node
-	return node != nil && node.Map().ClusterID == n.home
+	return node != nil && !n.isLost(h) &&
+		(node.Map().ClusterID == n.home || node.Map().Succeeds(n.home))
 }
 
 // member does a step of a spare host's membership.
@@ -223,6 +226,9 @@ func (n *Nemesis) member(st Step, h int) string {
 	node := n.c.Hosts[h].Node
 	if node == nil {
 		return "it is down"
+	}
+	if n.isLost(h) || slices.ContainsFunc(st.Peers, n.isLost) {
+		return "it is lost"
 	}
 	if st.Kind == KindForget || st.Kind == KindClear {
 		if n.giving.Load() && n.taker == h {

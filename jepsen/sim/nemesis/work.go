@@ -132,9 +132,9 @@ func (w *Work) Print(to io.Writer) {
 	}
 }
 
-// judged returns the operations of a history, but for those on slots of which a TAKEOVER may have
+// judged returns the operations of a history, but for those on slots of which a recovery may have
 // lost something. All keys of an operation have the same slot. Published messages are not stored,
-// so TAKEOVER excuses nothing about them.
+// so a recovery excuses nothing about them.
 func (w *Work) judged(h *workload.History) []check.Op {
 	return slices.DeleteFunc(h.Ops(), func(o check.Op) bool {
 		s := o.Steps[0]
