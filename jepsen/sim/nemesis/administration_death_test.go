@@ -59,12 +59,10 @@ func TestAdministrationAndADeath(t *testing.T) {
 			c.Net.HealAll()
 			n.restart(victim)
 			n.note("host %d is back", victim)
-			if c.NewestMap(home) == nil || c.Node(victim).Map().ClusterID != home {
+			if c.NewestMap(o.home) == nil || !n.atHome(victim) {
 				return
 			}
-			if !sim.Until(time.Minute, func() bool {
-				return c.Node(victim).Map().ClusterID != home
-			}) {
+			if !n.awaitAlone(victim) {
 				t.Errorf("seed %d: host %d is not alone\n%s", seed, victim, n.Diary())
 			}
 			time.Sleep(10 * time.Second)
@@ -138,6 +136,20 @@ func (n *Nemesis) anyAtHome(rng *rand.Rand) []string {
 	return append([]string{"CLUSTER"}, commands[rng.IntN(len(commands))]...)
 }
 
+// awaitAlone waits until a forgotten node has left the cluster. If a recovery has shut it out, it
+// does that after its data were moved aside.
+func (n *Nemesis) awaitAlone(h int) bool {
+	return sim.Until(time.Minute, func() bool {
+		if up := n.c.Node(h); up != nil && up.Err() != nil {
+			n.kill([]int{h})
+			if n.foundLost(h, up.Err()) {
+				n.restart(h)
+			}
+		}
+		return n.c.Node(h) != nil && !n.atHome(h)
+	})
+}
+
 // operatorPause is how long an operator looks at what has come of a step.
 const operatorPause = time.Second
 
@@ -178,6 +190,10 @@ func (o *operator) repaired() bool {
 			contact = h
 		}
 	}
+	if !sim.Until(5*time.Second, func() bool { return c.Node(contact).MetaLeader() != "" }) {
+		o.recover(m, contact)
+		return false
+	}
 	for _, g := range m.Groups() {
 		o.repairGroup(m, g, contact)
 	}
@@ -203,7 +219,7 @@ func (o *operator) repaired() bool {
 	return o.why == ""
 }
 
-// repairGroup rebuilds a group that has lost its majority. If it has lost all members that stay,
+// repairGroup recovers a group that has lost its majority. If it has lost all members that stay,
 // the spare host becomes one first.
 func (o *operator) repairGroup(m *slotmap.Map, g *slotmap.Group, contact int) {
 	living := slices.DeleteFunc(slices.Clone(g.Members), func(id slotmap.NodeID) bool {
@@ -216,7 +232,7 @@ func (o *operator) repairGroup(m *slotmap.Map, g *slotmap.Group, contact int) {
 	case len(living) > 0 && !slices.ContainsFunc(living, func(id slotmap.NodeID) bool {
 		return !o.n.c.Node(o.host(id)).Leaderless()
 	}):
-		o.takeOver(m, g, o.host(living[0]))
+		o.recover(m, o.host(living[0]))
 	case !staying && m.Count(g.ID) > 0:
 		if spare := o.n.c.Node(o.spare); spare.Map().ClusterID != o.home {
 			o.do(o.spare, "MEET", o.n.c.IP(contact), strconv.Itoa(sim.ClientPort))
@@ -233,40 +249,44 @@ func (o *operator) repairGroup(m *slotmap.Map, g *slotmap.Group, contact int) {
 	}
 }
 
-// TakeOver has a member take its group over. If the answer names a node without the group's keys,
-// its witness, that one is stopped until the group is rebuilt.
-func (o *operator) takeOver(m *slotmap.Map, g *slotmap.Group, host int) {
-	r := o.do(host, "FAILOVER", "TAKEOVER")
-	if r.Err == nil {
-		return
-	}
+// recover has a host recover its group, or the whole cluster if that has no metadata leader. The
+// nodes that are dead or gone are named lost.
+func (o *operator) recover(m *slotmap.Map, host int) {
+	var lost []slotmap.NodeID
 	for _, node := range m.Nodes() {
-		if h := o.host(node.ID); h >= 0 && !slices.Contains(g.Members, node.ID) &&
-			strings.Contains(r.Err.Error(), string(node.ID)) {
-			o.n.kill([]int{h})
-			sim.Until(20*time.Second, func() bool {
-				time.Sleep(operatorPause)
-				return o.do(host, "FAILOVER", "TAKEOVER").Err == nil
-			})
-			o.n.restart(h)
+		if o.host(node.ID) < 0 {
+			lost = append(lost, node.ID)
 		}
+	}
+	plan, err := o.n.c.Prepare(host, lost)
+	if err == nil {
+		err = o.n.c.Commit(plan)
+	}
+	o.tell(fmt.Sprintf("host %d: RECOVER %q: %v; ", host, plan.Lines, err))
+	if err == nil {
+		o.home = o.n.c.Node(host).Map().ClusterID
+		o.lostSlots = append(o.lostSlots, plan.Loses()...)
 	}
 }
 
 func (o *operator) do(host int, words ...string) client.Reply {
 	r := o.n.c.Call(host, append([]string{"CLUSTER"}, words...)...)
-	did := fmt.Sprintf("host %d: %s: %v; ", host, strings.Join(words, " "), r.Err)
+	o.tell(fmt.Sprintf("host %d: %s: %v; ", host, strings.Join(words, " "), r.Err))
+	return r
+}
+
+// tell notes a step, unless the round before had it too.
+func (o *operator) tell(did string) {
 	if !strings.Contains(o.before, did) {
 		o.n.note("operator: %s", did)
 	}
 	o.why += did
-	return r
 }
 
 // host is where a node of the cluster lives, -1 if it is dead or gone.
 func (o *operator) host(id slotmap.NodeID) int {
 	h := o.n.c.HostOf(id)
-	if h == o.lost || h >= 0 && o.n.c.Node(h).Map().ClusterID != o.home {
+	if h == o.lost || h >= 0 && !o.n.atHome(h) {
 		return -1
 	}
 	return h

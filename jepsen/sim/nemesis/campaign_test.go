@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +19,9 @@ import (
 // defaultRuns is how many seeds a plain go test plays.
 const defaultRuns = 8
 
+// maxSkipped is how many seeds in a row may lack the step that -with asks for.
+const maxSkipped = 10000
+
 // leastRate is how many operations a virtual second have to succeed; some 30 do. A single schedule
 // may keep its cluster down most of the time, so it holds for defaultRuns or more together.
 const leastRate = 5
@@ -27,6 +31,7 @@ var (
 	realFlag    = flag.Duration("real", 0, "play random schedules for so much real time")
 	lengthFlag  = flag.Duration("length", 0,
 		"of the faults of a schedule (by the seed: 20s to 2m)")
+	withFlag     = flag.String("with", "", "play only seeds with such a step: KIND or KIND/WHAT")
 	scheduleFlag = flag.String("schedule", "", "a file with a schedule, to be played instead")
 )
 
@@ -136,9 +141,22 @@ func (c *campaign) take() (seed uint64, ok bool) {
 	if c.runs <= 0 && c.sum.virtual >= c.virtual && time.Since(c.began) >= c.real {
 		return 0, false
 	}
+	for first := c.next; c.only == nil && !isWanted(RandomSchedule(c.next, c.length)); c.next++ {
+		if c.next > first+maxSkipped {
+			c.t.Errorf("no schedule has a step %q", *withFlag)
+			return 0, false
+		}
+	}
 	c.runs--
 	c.next++
 	return c.next - 1, true
+}
+
+// isWanted reports whether a schedule has the step that -with asks for.
+func isWanted(s *Schedule) bool {
+	return *withFlag == "" || slices.ContainsFunc(s.Steps, func(st Step) bool {
+		return *withFlag == string(st.Kind) || *withFlag == string(st.Kind)+"/"+st.What
+	})
 }
 
 func (c *campaign) play(s *Schedule) {
