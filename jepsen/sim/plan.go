@@ -45,9 +45,9 @@ func (c *Cluster) Commit(p Plan) error {
 	return c.Call(p.Host, "CLUSTER", "RECOVER", "COMMIT", p.ID).Err
 }
 
-// Cancel sends CLUSTER RECOVER CANCEL to the host that has made a plan.
+// Cancel sends CLUSTER RECOVER CANCEL to the host that has made a plan. Without an id it means any.
 func (c *Cluster) Cancel(p Plan) error {
-	return c.Call(p.Host, "CLUSTER", "RECOVER", "CANCEL", p.ID).Err
+	return c.Call(p.Host, strings.Fields("CLUSTER RECOVER CANCEL "+p.ID)...).Err
 }
 
 // Says reports whether one line of the plan has all of these texts.

@@ -110,6 +110,7 @@ func (n *Nemesis) attempt(in *incident) {
 	if h < 0 {
 		return
 	}
+	in.host = h
 	n.setTrap(in)
 	m := n.c.Node(h).Map()
 	if in.takeover && in.refusal != nil && n.c.Node(h).MetaLeader() != "" &&
@@ -130,7 +131,9 @@ func (n *Nemesis) attempt(in *incident) {
 	lost := n.lostNodes(in, m)
 	var plan sim.Plan
 	n.send(in, "PREPARE", func() (err error) {
-		plan, err = n.c.Prepare(h, lost, options...)
+		if plan, err = n.c.Prepare(h, lost, options...); err != nil {
+			_ = n.c.Cancel(sim.Plan{Host: h}) // there may be one whose answer was lost
+		}
 		return err
 	}, func() { n.read(in, plan, lost) })
 }
