@@ -30,14 +30,19 @@ func (s storage) RemoveGroup(name string) error {
 // the load's keys.
 func (l *Load) GuardLastCopies() { l.cluster.guard.Store(l) }
 
-// checkDeleted looks for the keys of a deleted store in all others. The disk of a lost host does
-// not count, and a witness's log does not replace a data member's store.
+// checkDeleted looks for the keys of a deleted store in all others, also those that are set aside.
+// The disk of a lost host does not count, and a witness's log does not replace a data member's
+// store.
 func (l *Load) checkDeleted(on *Host, name string, deleted [][]byte) {
 	missing := make(map[string]bool)
 	eachKey(deleted, func(key []byte) { missing[string(key)] = true })
 	store, ofGroup := shardgroup.ParseStoreName(name)
 	for _, h := range l.cluster.Hosts {
-		for other, data := range h.Disk.Contents() {
+		stores := h.Disk.Contents()
+		for aside, data := range h.Disk.SetAside().Contents() {
+			stores["set-aside/"+aside] = data
+		}
+		for other, data := range stores {
 			o, _ := shardgroup.ParseStoreName(other)
 			if len(missing) > 0 && (h == on || !h.Lost.Load()) &&
 				!(o.Witness && ofGroup && !store.Witness) {
