@@ -28,9 +28,6 @@ const (
 	theTag = "{moved}"
 	// giveLimit bounds how long an operator tries to give a slot to somebody.
 	giveLimit = 10 * time.Second
-	// retakeLimit is how long a leader waits before it takes up a slot that was on its way when the
-	// metadata group was rebuilt, with the longest node time-out that schedules have.
-	retakeLimit = 20 * time.Second
 	// claimTime is how long a host that is alone is written to.
 	claimTime = 3 * time.Second
 )
@@ -206,14 +203,9 @@ func (n *Nemesis) masterOf(h int) int {
 }
 
 // adopt sees to it that somebody has the moved slot when all faults are over. Whoever had it may
-// have been reset, and then it is unassigned, or listed with a node that has to be forgotten. After
-// the metadata group was rebuilt the slot may wait for any node that was reset and is still listed.
+// have been reset, and then it is unassigned.
 func (n *Nemesis) adopt() {
-	if sim.Until(giveLimit, n.adopted) {
-		return
-	}
-	n.ForgetReset(giveLimit)
-	if !sim.Until(retakeLimit, n.adopted) {
+	if !sim.Until(2*giveLimit, n.adopted) {
 		n.complain("nobody takes slot %d", MovedSlot())
 	}
 }
@@ -223,21 +215,10 @@ func (n *Nemesis) adopted() bool {
 	if n.c.Hosts[0].Node == nil || n.giving.Load() {
 		return false
 	}
-	m := n.c.Hosts[0].Node.Map()
-	owner := m.Group(m.Owner(MovedSlot()))
-	switch {
-	case owner == nil:
+	if n.c.Hosts[0].Node.Map().Owner(MovedSlot()) == "" {
 		return n.c.Call(0, "CLUSTER", "ADDSLOTS", strconv.Itoa(int(MovedSlot()))).Err == nil
-	case n.c.Master(MovedSlot()) >= 0: // the map of host 0 may be an old one
-		return true
 	}
-	for _, id := range owner.Members {
-		if n.runs(departed{id, m.Node(id).ServerID()}) {
-			return false // it takes the slot up, or host 0 hears that it does not have it any more
-		}
-	}
-	n.ForgetReset(giveLimit)
-	return false
+	return n.c.Master(MovedSlot()) >= 0 // the map of host 0 may be an old one
 }
 
 // claim is a key that was written on a host that was alone.

@@ -17,7 +17,6 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/persistence/memstore"
-	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -69,7 +68,6 @@ type Nemesis struct {
 
 	mu        sync.Mutex  // guards what follows
 	resetting map[int]int // CLUSTER RESETs of a host that are under way
-	reset     []departed  // what went with a CLUSTER RESET
 	diary     []string    // what was done
 	wrong     []string    // what must never happen
 }
@@ -506,78 +504,17 @@ func (n *Nemesis) narrow(from, to []int, rate int) {
 
 // Command sends a command beside the schedule; a refusal is noted and no more.
 func (n *Nemesis) Command(h int, words ...string) {
-	var gone []departed
-	if strings.HasPrefix(strings.Join(words, " "), "CLUSTER RESET") {
-		gone = departing(n.c.Hosts[h].Node, slices.Contains(words, "HARD"))
+	reset := strings.HasPrefix(strings.Join(words, " "), "CLUSTER RESET")
+	if reset {
 		n.countReset(h, 1)
 	}
 	n.Commands.Go(func() {
 		r := n.c.Call(h, words...)
 		n.note("host %d answered %.100s with %q %v", h, strings.Join(words, " "), r.Value.String(),
 			r.Err)
-		if gone != nil {
+		if reset {
 			n.countReset(h, -1)
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			n.reset = append(n.reset, gone...)
 		}
-	})
-}
-
-// departed is a server that was reset and never comes back, though its cluster may still list it.
-// After RESET HARD that holds for every server with the node's id.
-type departed struct {
-	node   slotmap.NodeID
-	server string // "" any of the node's
-}
-
-// departing is what goes if a node is reset. One that has lost its disk may be listed as it was
-// before.
-func departing(n *node.Node, hard bool) []departed {
-	id := n.Self()
-	if hard {
-		return []departed{{node: id}}
-	}
-	gone := []departed{{id, n.ServerID()}}
-	if listed := n.Map().Node(id); listed != nil {
-		gone = append(gone, departed{id, listed.ServerID()})
-	}
-	return gone
-}
-
-// ForgetReset is the operator's part of a CLUSTER RESET that could not reach the cluster: the
-// others still list the node as it was, until somebody forgets it.
-func (n *Nemesis) ForgetReset(limit time.Duration) {
-	m := n.c.Hosts[0].Node.Map()
-	n.mu.Lock()
-	gone := slices.Clone(n.reset)
-	n.mu.Unlock()
-	forgotten := make(map[slotmap.NodeID]bool)
-	for _, d := range gone {
-		member := m.Node(d.node)
-		if member == nil || d.server != "" && member.ServerID() != d.server || forgotten[d.node] ||
-			n.runs(d) {
-			continue
-		}
-		forgotten[d.node] = true
-		server := member.ServerID()
-		var r client.Reply
-		if !sim.Until(limit, func() bool {
-			r = n.c.Call(0, "CLUSTER", "FORGET", string(d.node))
-			return r.Outcome == client.Done
-		}) {
-			n.complain("%s, which left by CLUSTER RESET, cannot be forgotten: %v", server, r.Err)
-			continue
-		}
-		n.note("host 0 forgot %s, which left by CLUSTER RESET", server)
-	}
-}
-
-// runs reports whether some host still runs the server: its reset may have been refused.
-func (n *Nemesis) runs(d departed) bool {
-	return slices.ContainsFunc(n.c.Hosts, func(h *sim.Host) bool {
-		return h.Node != nil && h.Node.Self() == d.node &&
-			(d.server == "" || h.Node.ServerID() == d.server)
 	})
 }
 

@@ -157,7 +157,7 @@ func (n *Nemesis) contact(in *incident) int {
 	return -1
 }
 
-// lostNodes lists the victims, and the nodes of a map that were reset without leaving it.
+// lostNodes lists the victims, and the nodes of a map that have left it meanwhile.
 func (n *Nemesis) lostNodes(in *incident, m *slotmap.Map) (lost []slotmap.NodeID) {
 	for _, listed := range m.Nodes() {
 		if !slices.ContainsFunc(n.Hosts(), func(h int) bool {

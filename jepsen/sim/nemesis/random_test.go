@@ -110,7 +110,6 @@ func (r *run) play(t *testing.T) {
 	r.checkService(t, c)
 	r.n.pass(time.Now().Add(time.Second))
 	r.n.Commands.Wait()
-	r.n.ForgetReset(simtest.ServiceLimit)
 	// DELSLOTS of unknown outcome may take effect only now: adopted, which supervises too, sees it.
 	if err := c.SettleAround(simtest.SettleLimit, func() { r.n.adopted() }); err != nil {
 		r.wrong(t, "%v", err)
