@@ -128,6 +128,7 @@ const (
 	KindZones    Kind = "zones"    // Hosts and Peers are two zones of three, cut apart for D
 	KindDistant  Kind = "distant"  // Hosts come back over links that take D
 	KindCopy     Kind = "copy"     // a copy of Hosts starts with a network that works
+	KindOldCopy  Kind = "oldcopy"  // Hosts starts on files from before its latest start
 	KindReplace  Kind = "replace"  // a new machine rejoins as Hosts; D later the old one is back
 	KindMissing  Kind = "missing"  // Hosts needs a snapshot whose file its master has lost
 	KindDisplace Kind = "displace" // another cluster has the address of the master of Hosts

@@ -33,7 +33,7 @@ const renewalLimit = time.Minute
 func (st Step) isSingle() bool {
 	return slices.Contains([]Kind{
 		KindClone, KindZones, KindDistant, KindCopy, KindReplace, KindMissing, KindDisplace,
-		KindMissedJoin, KindGiveUp,
+		KindMissedJoin, KindGiveUp, KindOldCopy,
 	}, st.Kind)
 }
 
@@ -63,6 +63,7 @@ func (c *chance) singleFaults() {
 	if c.Trip <= maxStartTrip {
 		add(KindGiveUp, c.some(1), nil, 0, "")
 	}
+	add(KindOldCopy, c.some(1), nil, 0, "")
 }
 
 // PlaySingleFaults plays them in a cluster that has settled, and lets it settle after each.
@@ -169,6 +170,35 @@ func (n *Nemesis) startCopy(st Step, h int) string {
 	n.c.Call(h, "CLUSTER", "SAVECONFIG") // the files of a node that has just joined list no peers
 	n.checkRefused(n.copyMachine(st, h), h)
 	return "done"
+}
+
+// restoreOldCopy starts a host on a copy of its files from before its latest start. The node has to
+// end itself. Then it gets its own files back, and no acknowledged write may be missing.
+func (n *Nemesis) restoreOldCopy(h int) string {
+	if !n.hasPeers(h) {
+		return "it is alone"
+	}
+	n.c.Call(h, "CLUSTER", "SAVECONFIG")
+	host := n.c.Hosts[h]
+	own, old := host.Disk, host.Disk.Copy()
+	n.stop(h)
+	n.restart(h)
+	if err := n.c.SettleAround(time.Minute, n.look); err != nil {
+		n.complain("%v", err)
+		return "failed"
+	}
+	n.c.Kill(h)
+	host.Disk = old
+	err := n.c.Start(h)
+	if err == nil { // without n.look, which would restart it
+		sim.Until(singleLimit, func() bool { err = host.Node.Err(); return err != nil })
+	}
+	if !isCopy(err) {
+		n.complain("an old copy of host %d has not ended as a copy: %v", h, err)
+	}
+	n.c.Kill(h)
+	host.Disk = own
+	return n.start(h)
 }
 
 // checkRefused starts a second process of a host's node. The start itself has to fail: a process

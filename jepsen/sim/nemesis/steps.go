@@ -140,6 +140,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 		return n.clone(st, h)
 	case KindCopy:
 		return n.startCopy(st, h)
+	case KindOldCopy:
+		return n.restoreOldCopy(h)
 	case KindReplace:
 		return n.replace(st, h)
 	case KindDisplace:
