@@ -28,9 +28,10 @@ const lastRelease = "9c8eb787"
 // slotmap/level.go says what to do.
 func TestUpgrade(t *testing.T) {
 	older, newer := oldBuild(t), serverBinary(t)
-	// Short logs: members that were away are sent snapshots, by builds of either age.
+	// Short logs: members that were away are sent snapshots, by builds of either age. A node of
+	// the last release that announces its address has to be called back there.
 	c := clusterOf(t, older, 6, 1, "--raft-snapshot-entries", "200",
-		"--raft-trailing-entries", "50")
+		"--raft-trailing-entries", "50", "--cluster-announce-ip", "127.0.0.1")
 	l := StartLoad(c, 3, clientTimeout)
 	stop := variety(c)
 	defer stop()
