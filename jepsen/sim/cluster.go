@@ -92,6 +92,7 @@ type Host struct {
 // Addr is where the host's node listens: its name, until the host moves.
 func (h *Host) Addr() string { return *cmp.Or(h.moved.Load(), &h.Name) }
 
+// MoveTo sets where the host's next node listens.
 func (h *Host) MoveTo(addr string) { h.moved.Store(&addr) }
 
 // staleName is the former address of a host, to which its name leads until some time.
@@ -137,6 +138,7 @@ func New(n int, w io.Writer, args ...string) *Cluster {
 	return c
 }
 
+// AddHost adds host i, with an empty disk. Its node does not run yet.
 func (c *Cluster) AddHost(i int, args []string) {
 	name := fmt.Sprintf("10.0.0.%d", i+1)
 	c.Hosts = append(c.Hosts, &Host{Name: name, Disk: c.NewDisk(), Args: args})
@@ -402,6 +404,7 @@ func (c *Cluster) PowerCut() {
 // with all takes both.
 func (c *Cluster) Wipe(i int, all bool) { c.WipeHost(c.Hosts[i], all) }
 
+// WipeHost is Wipe for a machine that need not be one of the cluster's hosts.
 func (c *Cluster) WipeHost(h *Host, all bool) {
 	old := h.Disk
 	h.Disk = c.NewDisk()
@@ -564,6 +567,7 @@ func (c *Cluster) hasLeadersMap(i int) bool {
 	})
 }
 
+// All reports whether f holds for each host whose node runs.
 func (c *Cluster) All(f func(i int) bool) bool {
 	for i, h := range c.Hosts {
 		if h.Node != nil && !f(i) {

@@ -74,6 +74,7 @@ func (d *deadly) Disarm() {
 // Held reports whether the member on a host is held before an entry.
 func (c *Cluster) Held(host int) bool { return c.PendingHas(host, "is held before") }
 
+// PendingHas reports whether a host runs, and has these words in what it says is unsettled.
 func (c *Cluster) PendingHas(host int, words string) bool {
 	n := c.Hosts[host].Node
 	return n != nil && strings.Contains(n.Unsettled(), words)

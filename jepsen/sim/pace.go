@@ -29,6 +29,7 @@ func (p *pace) Set(mean time.Duration) {
 	p.changed = make(chan struct{})
 }
 
+// Now returns the mean, and a channel that is closed when it changes.
 func (p *pace) Now() (time.Duration, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

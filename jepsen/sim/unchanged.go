@@ -59,6 +59,7 @@ func keep(c *client.Cluster) (all []unchangedKey, err error) {
 	return all, nil
 }
 
+// Ms writes a time as a number of milliseconds.
 func Ms(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
 
 // lookAt reads an unchanged key.

@@ -486,6 +486,7 @@ func (n *Nemesis) each(from, to []int, f func(from, to string)) {
 	}
 }
 
+// Delay makes messages between hosts take d.
 func (n *Nemesis) Delay(from, to []int, d time.Duration) {
 	n.each(from, to, func(a, b string) { n.c.Net.Delay(a, b, d) })
 }

@@ -49,7 +49,7 @@ const (
 	whileReplacing  = "replacing"  // that, while a voter is down or has lost its disk
 	whileOldMap     = "old-map"    // another host has a newer map
 	whileMigrating  = "migrating"  // slots come or go; for the metadata group, anywhere
-	whileRebuilt    = "rebuilt"    // hosts differ on whether the group has been recovered
+	whileRecovered  = "recovered"  // hosts differ on whether the group has been recovered
 )
 
 // hostState is a host's role in one of its groups, and one condition of that group.
@@ -71,7 +71,7 @@ func allHits() (all []hit) {
 			roleMetaLeader, roleMetaVoter} {
 			for _, condition := range []string{whileCalm, whileLeaderless, whileShort,
 				whileDiskLost,
-				whileChanging, whileReplacing, whileOldMap, whileMigrating, whileRebuilt} {
+				whileChanging, whileReplacing, whileOldMap, whileMigrating, whileRecovered} {
 				if h := (hit{fault, hostState{role, condition}}); h.expected() {
 					all = append(all, h)
 				}
@@ -210,7 +210,7 @@ func (n *Nemesis) conditionsOf(h int, g cluster.GroupStatus, role string) (all [
 		diskLost = diskLost || m.Voter && lost(&m)
 		changing = changing || !m.Voter && !meta // the metadata group has learners for good
 	}
-	oldMap, rebuilt := n.mapsDiffer(node.Map(), g.ID)
+	oldMap, recovered := n.mapsDiffer(node.Map(), g.ID)
 	note(whileLeaderless, g.Leader == "")
 	note(whileShort, down)
 	note(whileDiskLost, diskLost)
@@ -221,14 +221,14 @@ func (n *Nemesis) conditionsOf(h int, g cluster.GroupStatus, role string) (all [
 		func(m *slotmap.Migration) bool {
 			return m.Phase.Active() && (meta || m.From == g.ID || m.To == g.ID)
 		}))
-	note(whileRebuilt, rebuilt)
+	note(whileRecovered, recovered)
 	note(whileCalm, len(all) == 0)
 	return all
 }
 
 // mapsDiffer reports whether some host of the cluster has a newer map than m, and whether one has
 // another generation of a group, "" for the metadata group.
-func (n *Nemesis) mapsDiffer(m *slotmap.Map, group slotmap.GroupID) (newer, rebuilt bool) {
+func (n *Nemesis) mapsDiffer(m *slotmap.Map, group slotmap.GroupID) (newer, recovered bool) {
 	for h := range n.c.Hosts {
 		if !n.atHome(h) {
 			continue
@@ -236,12 +236,12 @@ func (n *Nemesis) mapsDiffer(m *slotmap.Map, group slotmap.GroupID) (newer, rebu
 		other := n.c.Hosts[h].Node.Map()
 		newer = newer || other.Version > m.Version
 		if group == "" {
-			rebuilt = rebuilt || other.ClusterID != m.ClusterID
+			recovered = recovered || other.ClusterID != m.ClusterID
 		} else if ours, theirs := m.Group(group), other.Group(group); ours != nil && theirs != nil {
-			rebuilt = rebuilt || ours.Generation != theirs.Generation
+			recovered = recovered || ours.Generation != theirs.Generation
 		}
 	}
-	return newer, rebuilt
+	return newer, recovered
 }
 
 // ambushWait is how long an ambush waits for its state, unless the last step comes before.

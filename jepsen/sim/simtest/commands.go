@@ -34,10 +34,12 @@ type Command struct {
 	Words []string
 }
 
+// On returns a CLUSTER command for a host.
 func On(host int, words ...string) Command {
 	return Command{host, append([]string{"CLUSTER"}, words...)}
 }
 
+// Settled fails the test unless the cluster settles within a minute.
 func Settled(t *testing.T, c *sim.Cluster) {
 	t.Helper()
 	if err := c.Settle(time.Minute); err != nil {
@@ -185,6 +187,7 @@ func Start(t *testing.T, c *sim.Cluster, hosts ...int) {
 	Verify(t, c)
 }
 
+// IncrScript adds one to its key.
 const IncrScript = "return redis.call('INCR', KEYS[1])"
 
 // LoadIncr is the command that makes IncrScript the function f.

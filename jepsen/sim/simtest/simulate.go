@@ -75,6 +75,7 @@ func (l *LogBuffer) All() []byte {
 // maxLogLines is how much of the log a failing test prints.
 const maxLogLines = 150
 
+// Tail returns the last lines.
 func (l *LogBuffer) Tail() string {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()

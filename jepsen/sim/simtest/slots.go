@@ -160,6 +160,7 @@ func KeepSlots(t *testing.T, c *sim.Cluster, n int) {
 	Do(t, c, 0, "CLUSTER", "DELSLOTSRANGE", strconv.Itoa(n), strconv.Itoa(m.Count(m.Owner(0))-1))
 }
 
+// MustReshard is Cluster.Reshard from the slot's master, and fails the test at an error.
 func MustReshard(t *testing.T, c *sim.Cluster, slot uint16, to int) {
 	t.Helper()
 	if err := c.Reshard(slot, 0, to, sim.ForCommands(100)); err != nil {
@@ -167,4 +168,5 @@ func MustReshard(t *testing.T, c *sim.Cluster, slot uint16, to int) {
 	}
 }
 
+// Always lets the redis-cli of Cluster.Reshard live to its end.
 func Always() bool { return true }
