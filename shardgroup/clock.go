@@ -363,7 +363,7 @@ func (g *Group) reportClocks(clocks map[string]origin, median origin) {
 	var list []string
 	for _, id := range slices.Sorted(maps.Keys(clocks)) {
 		if !clocks[id].agrees(median) {
-			list = append(list, fmt.Sprintf("%s=%+.0f", nodeOf(id), float64(clocks[id]-median)/1000))
+			list = append(list, fmt.Sprintf("%s=%+.0f", slotmap.NodeOf(id), float64(clocks[id]-median)/1000))
 		}
 	}
 	wrong := strings.Join(list, ",")

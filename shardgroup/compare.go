@@ -12,6 +12,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -60,14 +61,14 @@ func (g *Group) Comparisons() Comparisons {
 // unless they have already agreed on this leader's newest sample.
 func (r *leaderTerm) compareStates(ctx context.Context, m *slotmap.Map) {
 	w := r.want(m)
-	if len(w.data) < 2 || time.Since(r.compared) < compareInterval ||
+	if len(w.Data) < 2 || time.Since(r.compared) < compareInterval ||
 		r.g.member.samples.newest() == r.g.compared.agreed.Load() || !r.comparing.start() {
 		return
 	}
 	r.compared = time.Now()
 	r.wg.Go(func() {
 		defer r.comparing.finish()
-		r.g.compare(ctx, w.data)
+		r.g.compare(ctx, w.Data)
 	})
 }
 
@@ -95,7 +96,7 @@ func (p *idlePace) done(index uint64) {
 func (r *leaderTerm) idle(m *slotmap.Map) bool {
 	machine := r.g.Machine()
 	since := time.Duration(r.g.clock.trusted()-machine.Now()) * time.Millisecond
-	return len(r.want(m).data) > 1 && r.idlePace.due(since, machine.Applied())
+	return len(r.want(m).Data) > 1 && r.idlePace.due(since, machine.Applied())
 }
 
 // compare collects the samples of all data members and acts on what they say.
@@ -218,8 +219,8 @@ func (g *Group) serveDiverged(_ context.Context, from bus.Identity, body []byte)
 
 // isDataMember reports whether a caller is a data member of this group.
 func (g *Group) isDataMember(from bus.Identity) bool {
-	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
-	return ok && slices.Contains(w.data, from.ServerID())
+	w, ok := plan.Want(g.dep.Topology.Map(), g.opt.ID)
+	return ok && slices.Contains(w.Data, from.ServerID())
 }
 
 // comparison is what a comparison of samples says.

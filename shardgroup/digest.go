@@ -12,6 +12,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -123,11 +124,11 @@ func (g *Group) verifyOnce(ctx context.Context) (results []Digest, missed bool, 
 	if err != nil {
 		return nil, false, err
 	}
-	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
+	w, ok := plan.Want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok {
 		return nil, false, ErrNotLeading
 	}
-	for _, id := range w.data {
+	for _, id := range w.Data {
 		d, err := g.digestOf(ctx, id, index)
 		missed = missed || errors.Is(err, errDigestMissed)
 		results = append(results, d)
@@ -153,7 +154,7 @@ func (g *Group) proposeDigest(ctx context.Context) (index uint64, err error) {
 
 // digestOf fetches one member's digest. An error is also recorded in Digest.Err.
 func (g *Group) digestOf(ctx context.Context, serverID string, index uint64) (Digest, error) {
-	d := Digest{Node: nodeOf(serverID), Index: index}
+	d := Digest{Node: slotmap.NodeOf(serverID), Index: index}
 	ask := binary.BigEndian.AppendUint64(nil, index)
 	var body []byte
 	var err error

@@ -254,24 +254,24 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) {
 	if !some {
 		return
 	}
-	plan := planGates(m, g.opt.ID, machine, &pages)
+	due := planGates(m, g.opt.ID, machine, &pages)
 	var forMap []slotmap.Change
-	if len(plan.changes) > 0 {
-		if g.proposeGates(ctx, plan.changes) != nil {
+	if len(due.changes) > 0 {
+		if g.proposeGates(ctx, due.changes) != nil {
 			return
 		}
-		forMap = plan.cancellations(machine)
+		forMap = due.cancellations(machine)
 		seen = seeGates(m, machine)
-		plan = planGates(m, g.opt.ID, machine, &pages)
+		due = planGates(m, g.opt.ID, machine, &pages)
 	}
-	forMap = append(forMap, plan.mapChanges(m, g.opt.ID)...)
+	forMap = append(forMap, due.mapChanges(m, g.opt.ID)...)
 	r.change(ctx, &r.calls.gates, forMap...)
-	r.unfinished = len(plan.changes) > 0 && len(forMap) == 0
+	r.unfinished = len(due.changes) > 0 && len(forMap) == 0
 	for i, looked := range pages {
 		switch {
 		case !looked:
 			seen.pages[i] = r.quiet.pages[i]
-		case plan.busy[i] || len(forMap) > 0:
+		case due.busy[i] || len(forMap) > 0:
 			seen.pages[i] = pageSeen{}
 		}
 	}

@@ -318,7 +318,7 @@ func (g *Group) leadingTerm() (term uint64, ok bool) {
 // Leader is the node this member takes for its group's leader, "" if it knows none.
 func (g *Group) Leader() slotmap.NodeID {
 	id, _ := g.replica.Leader()
-	return nodeOf(id)
+	return slotmap.NodeOf(id)
 }
 
 // Machine is the current state, nil on a witness. Restoring a snapshot replaces it.
@@ -342,12 +342,6 @@ func (g *Group) TakeSnapshot() error { return g.replica.TakeSnapshot() }
 
 // Compact writes a snapshot now, and leaves as little of the log as it can.
 func (g *Group) Compact() error { return g.replica.Compact() }
-
-// nodeOf is the node part of a Raft server id.
-func nodeOf(serverID string) slotmap.NodeID {
-	id, _, _ := slotmap.SplitServerID(serverID)
-	return id
-}
 
 // short is the head of a group's id, for logs.
 func short(id slotmap.GroupID) string {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -127,7 +128,7 @@ type leaderTerm struct {
 	// answered is the map's version after this leader's ReportLeader; 0: not answered yet
 	answered atomic.Uint64
 
-	wanted   wanted       // the membership that a map asks for
+	wanted   plan.Wanted  // the membership that a map asks for
 	wantedBy *slotmap.Map // that map; nil: none yet
 	learners learners
 
@@ -188,7 +189,7 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	r.evict(ctx)
 	r.members(ctx, m)
 	r.report(ctx, m)
-	r.space(ctx, r.want(m).data)
+	r.space(ctx, r.want(m).Data)
 	r.compareStates(ctx, m)
 }
 

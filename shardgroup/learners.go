@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // What a leader finds out about its learners before it chooses a step (members.go). There are two
-// questions, and each answer is a field of peerState.
+// questions, and each answer is a field of plan.Peer.
 //
 // May a learner that answers get its vote? Not while it is unfit: it is too slow, lacks entries
 // that the witness has dropped, or still applies its log.
@@ -49,38 +50,38 @@ type learners struct {
 }
 
 // markUnfit notes which learners may not vote yet. The steps for other servers go first then.
-func (r *leaderTerm) markUnfit(peers map[string]peerState) {
+func (r *leaderTerm) markUnfit(peers map[string]plan.Peer) {
 	for id, p := range peers {
 		asked, ok := r.learners.applying.Load(id)
 		applies := ok && time.Since(asked.(time.Time)) < askAgain
-		p.unfit = p.tooSlow || applies || !r.hasSafe(id)
+		p.Unfit = p.TooSlow || applies || !r.hasSafe(id)
 		peers[id] = p
 	}
 }
 
 // waitsForApplying reports whether a learner has to apply more of its log before it is promoted. As
 // a voter it would delay commits.
-func (r *leaderTerm) waitsForApplying(ctx context.Context, s step) bool {
-	waits := s.kind == stepPromote && !slotmap.IsWitnessID(s.server) &&
-		r.g.askApplied(ctx, s.server, "").catchesUp()
+func (r *leaderTerm) waitsForApplying(ctx context.Context, s plan.Step) bool {
+	waits := s.Kind == plan.Promote && !slotmap.IsWitnessID(s.Server) &&
+		r.g.askApplied(ctx, s.Server, "").catchesUp()
 	if waits {
-		r.learners.applying.Store(s.server, time.Now())
+		r.learners.applying.Store(s.Server, time.Now())
 	}
 	return waits
 }
 
 // markExpected notes which dead learners are worth waiting for, by the four cases above.
 func (r *leaderTerm) markExpected(
-	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]peerState,
+	ctx context.Context, m *slotmap.Map, c replica.Configuration, peers map[string]plan.Peer,
 ) {
 	w, l, timeout := r.want(m), &r.learners, r.g.opt.NodeTimeout
 	if c.Voters() == len(c.Servers) {
 		l.lived, l.inquiries = nil, nil // an idle group makes no maps
 		return
 	}
-	silentWithoutFault := slices.DeleteFunc(w.servers(), func(id string) bool {
+	silentWithoutFault := slices.DeleteFunc(w.Servers(), func(id string) bool {
 		s, _ := c.Find(id)
-		return s.Voter || !peers[id].dead || peers[id].copying || m.Node(nodeOf(id)).HasFault()
+		return s.Voter || !peers[id].Dead || peers[id].Copying || m.Node(slotmap.NodeOf(id)).HasFault()
 	})
 	answers := r.inquire(ctx, m, silentWithoutFault)
 	before := l.lived
@@ -88,13 +89,13 @@ func (r *leaderTerm) markExpected(
 	for id, p := range peers {
 		answer, noFault := answers[id]
 		l.lived[id] = before[id]
-		if !p.dead || p.copying || answer == getsReady {
+		if !p.Dead || p.Copying || answer == getsReady {
 			l.lived[id] = time.Now()
 		}
 		silence := time.Since(l.lived[id])
 		mayMove := silence < witnessTimeouts*timeout || r.witnessSilence.awaitsMove(timeout)
-		p.expected = p.copying ||
-			id == w.witness && w.otherHost && mayMove ||
+		p.Expected = p.Copying ||
+			id == w.Witness && w.OtherHost && mayMove ||
 			noFault && silence < patientTimeouts*timeout ||
 			noFault && answer != idle
 		peers[id] = p
@@ -168,7 +169,7 @@ func (g *Group) askActivity(ctx context.Context, m *slotmap.Map, id string) acti
 	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout)
 	defer cancel()
 	answer, err := g.call(ctx, id, installsMethod, nil)
-	unopened := errors.Is(err, bus.ErrNoMethod) && !m.Node(nodeOf(id)).DiskFull
+	unopened := errors.Is(err, bus.ErrNoMethod) && !m.Node(slotmap.NodeOf(id)).DiskFull
 	if unopened || err == nil && string(answer) == "yes" {
 		return getsReady
 	}

@@ -305,7 +305,7 @@ func (g *Group) stage(id string) (s fsm.StageInfo, ok bool) {
 func (a *arrival) step(ctx context.Context, m *slotmap.Map, mig *slotmap.Migration) error {
 	stage, _ := a.g.stage(a.id)
 	releasing := mig.Phase == slotmap.MigrationReleasing
-	self := nodeOf(a.g.opt.ServerID)
+	self := slotmap.NodeOf(a.g.opt.ServerID)
 	leaves := leavesToOthers(m, mig.To, self)
 	switch {
 	case stage.Handoff > mig.Handoff:

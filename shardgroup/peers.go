@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -46,7 +47,7 @@ func (g *Group) others(ctx context.Context) (enough, waits bool) {
 	for _, p := range g.replica.Progress() {
 		switch s := states[p.ID]; {
 		case !p.Voter:
-		case s.within(inFlightEntries):
+		case s.Within(inFlightEntries):
 			have++
 		default:
 			behind = append(behind, p.ID)
@@ -108,12 +109,12 @@ func (g *Group) askApplied(ctx context.Context, id, body string) readiness {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
 	defer cancel()
 	due := g.replica.LastIndex()
-	if g.peersNow()[id].recentlyCaughtUp {
+	if g.peersNow()[id].RecentlyCaughtUp {
 		due = g.replica.Matched(id) // the rest is on its way
 	}
 	applied, err := g.appliedBy(ctx, id, body)
 	if err == nil {
-		return readiness{answers: true, ready: applied+caughtUpEntries >= due, applied: applied}
+		return readiness{answers: true, ready: applied+plan.CaughtUpEntries >= due, applied: applied}
 	}
 	var refusal *bus.RemoteError
 	unopened := errors.Is(err, bus.ErrNoMethod)
@@ -144,11 +145,11 @@ func (g *Group) dataMembers() (ids []string) {
 	return ids
 }
 
-// peersNow returns the state of the other members, for callers that do not need peerState.dead:
+// peersNow returns the state of the other members, for callers that do not need plan.Peer.Dead:
 // that is always false.
-func (g *Group) peersNow() map[string]peerState { return g.peerStates(nil) }
+func (g *Group) peersNow() map[string]plan.Peer { return g.peerStates(nil) }
 
-func (g *Group) peerStates(since map[string]time.Time) map[string]peerState {
+func (g *Group) peerStates(since map[string]time.Time) map[string]plan.Peer {
 	last := g.replica.LastIndex()
-	return peerStates(g.replica.Progress(), last, since, time.Now(), g.opt.NodeTimeout)
+	return plan.Peers(g.replica.Progress(), last, since, time.Now(), g.opt.NodeTimeout)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/plan"
 )
 
 // Before a write that takes long enters the log, all data members make the value that it will store
@@ -65,7 +66,7 @@ func (g *Group) awaitQueued() error { return g.Do(&fsm.Request{W: &resp.Writer{}
 // prepareEverywhere has all data members compute the value once. It returns false if the keys have
 // changed meanwhile, so that the value is stale.
 func (g *Group) prepareEverywhere(ctx context.Context, op *fsm.Op) (done bool) {
-	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
+	w, ok := plan.Want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok {
 		return true
 	}
@@ -74,7 +75,7 @@ func (g *Group) prepareEverywhere(ctx context.Context, op *fsm.Op) (done bool) {
 	machine, began := g.Machine(), time.Now()
 	request := append(binary.BigEndian.AppendUint64(nil, machine.Applied()), fsm.EncodeWrite(op)...)
 	var others sync.WaitGroup
-	for _, id := range w.data {
+	for _, id := range w.Data {
 		if id != g.opt.ServerID {
 			others.Go(func() { _, _ = g.call(asking, id, prepareMethod, request) }) // may fail
 		}

@@ -55,13 +55,7 @@ func openLayer(b *bus.Bus, o *Options) (*layer, error) {
 // Dial opens a connection to a member.
 func (l *layer) Dial(serverID string, timeout time.Duration) (net.Conn, error) {
 	return l.DialChannel(channelOf(l.group, l.generation, slotmap.IsWitnessID(serverID)),
-		nodeServer(serverID), timeout)
-}
-
-// nodeServer is the name of a member's node on the bus, which does not know of roles.
-func nodeServer(serverID string) string {
-	id, incarnation, _ := slotmap.SplitServerID(serverID)
-	return slotmap.ServerID(id, incarnation)
+		slotmap.DataID(serverID), timeout)
 }
 
 // method returns the name on the bus of one of this member's methods.
@@ -84,5 +78,5 @@ func methodOf(id slotmap.GroupID, generation uint64, name string, witness bool) 
 // call calls a method of another member.
 func (g *Group) call(ctx context.Context, serverID, name string, body []byte) ([]byte, error) {
 	method := methodOf(g.opt.ID, g.opt.Generation, name, slotmap.IsWitnessID(serverID))
-	return g.dep.Bus.Call(ctx, nodeServer(serverID), method, body)
+	return g.dep.Bus.Call(ctx, slotmap.DataID(serverID), method, body)
 }

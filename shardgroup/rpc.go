@@ -80,7 +80,7 @@ func (g *Group) serveMember(_ context.Context, from bus.Identity, body []byte) (
 		return nil, ErrNotLeading
 	}
 	id := string(body)
-	if nodeServer(id) != from.ServerID() {
+	if slotmap.DataID(id) != from.ServerID() {
 		return nil, fmt.Errorf("%s asks for %q", from.ServerID(), id)
 	}
 	if g.replica.HasLeft(id) {

@@ -78,7 +78,7 @@ func (g *Group) nextSafe(safe uint64) uint64 {
 }
 
 // hasWitness reports whether the map gives the group a witness, and the configuration has one. That
-// is added after the map's data members (nextStep), so after a TAKEOVER they all count by then.
+// is added after the map's data members (plan.Next), so after a TAKEOVER they all count by then.
 func (g *Group) hasWitness() bool {
 	group := g.dep.Topology.Map().Group(g.opt.ID)
 	isWitness := func(s replica.Server) bool { return slotmap.IsWitnessID(s.ID) }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -15,10 +16,10 @@ import (
 // the master moves the role to a node that it reaches. Until that move has had its time, no vote is
 // given up for want of a witness (learners.go). Each leader counts anew, also one that is held.
 //
-// Once the new witness votes (formerMember), the metadata leader may move the role back, to a safer
-// zone or to spread the witnesses. There it stays a learner for as long as it is silent, and the
-// former witness keeps its vote. The master leaves it at that, so the role does not move back and
-// forth. That ends when the former witness is silent too, or its node is forgotten, becomes a
+// Once the new witness votes (plan.FormerMember), the metadata leader may move the role back, to a
+// safer zone or to spread the witnesses. There it stays a learner for as long as it is silent, and
+// the former witness keeps its vote. The master leaves it at that, so the role does not move back
+// and forth. That ends when the former witness is silent too, or its node is forgotten, becomes a
 // member of the group, or has a full disk.
 
 const (
@@ -44,11 +45,11 @@ func (s witnessSilence) awaitsMove(nodeTimeout time.Duration) bool {
 
 // replaceSilentWitness times the silence, and tries a move after each LastingSilence of it.
 func (r *leaderTerm) replaceSilentWitness(
-	ctx context.Context, m *slotmap.Map, peers map[string]peerState,
+	ctx context.Context, m *slotmap.Map, peers map[string]plan.Peer,
 ) {
-	witness, s := r.want(m).witness, &r.witnessSilence
+	witness, s := r.want(m).Witness, &r.witnessSilence
 	switch {
-	case witness == "" || peers[witness].heard() || hearsFormerWitness(m, r.g.opt.ID, peers):
+	case witness == "" || peers[witness].Heard() || hearsFormerWitness(m, r.g.opt.ID, peers):
 		*s = witnessSilence{}
 	case s.witness != witness:
 		*s = witnessSilence{witness: witness, since: time.Now(), tried: time.Now()}
@@ -59,10 +60,10 @@ func (r *leaderTerm) replaceSilentWitness(
 }
 
 // hearsFormerWitness reports whether a witness is heard whose node can keep that role for good.
-func hearsFormerWitness(m *slotmap.Map, group slotmap.GroupID, peers map[string]peerState) bool {
+func hearsFormerWitness(m *slotmap.Map, group slotmap.GroupID, peers map[string]plan.Peer) bool {
 	for id, p := range peers {
 		n := m.ByServerID(id)
-		if slotmap.IsWitnessID(id) && p.heard() && n != nil && n.MayWitness(group) && !n.DiskFull {
+		if slotmap.IsWitnessID(id) && p.Heard() && n != nil && n.MayWitness(group) && !n.DiskFull {
 			return true
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // How a member fetches another member's snapshot outside of Raft. A held member does so to get past
@@ -242,7 +243,7 @@ func (g *Group) copyFrom(ctx context.Context, from string, index uint64) (*Snaps
 			timeout = wait
 		}
 		ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, index), offset)
-		return g.dep.Bus.Fetch(ctx, nodeServer(from), method, ask, timeout)
+		return g.dep.Bus.Fetch(ctx, slotmap.DataID(from), method, ask, timeout)
 	})
 	if err != nil {
 		if time.Since(began) >= wait {

@@ -12,6 +12,7 @@ import (
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // What a group does about full disks. A write to the log blocks while there is no space, and with
@@ -147,7 +148,7 @@ func (g *Group) unableToStore(c replica.Configuration, full map[string]bool) map
 	peers, unable := g.peersNow(), make(map[string]bool, len(c.Servers))
 	for _, s := range c.Servers {
 		p := peers[s.ID]
-		unable[s.ID] = s.ID != g.opt.ServerID && (full[s.ID] || !p.alive || p.unreachable)
+		unable[s.ID] = s.ID != g.opt.ServerID && (full[s.ID] || !p.Alive || p.Unreachable)
 	}
 	return unable
 }
@@ -428,7 +429,7 @@ func worthReplacing(before, keys uint64) bool { return before >= keys+max(keys, 
 // serveFull records a member's report that its disk is full.
 func (g *Group) serveFull(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
 	id := string(body)
-	if nodeServer(id) != from.ServerID() {
+	if slotmap.DataID(id) != from.ServerID() {
 		return nil, fmt.Errorf("%s reports for %q", from.ServerID(), id)
 	}
 	if _, ok := g.replica.Configuration().Find(id); ok {

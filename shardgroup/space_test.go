@@ -15,6 +15,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -221,9 +222,9 @@ func TestWritesReturnWithTheReplica(t *testing.T) {
 		g.until("the witness reports", func() bool { return l.full.now(time.Now()) != nil })
 		g.fill(1)
 		g.net.CutBoth("a", "b")
-		g.until("requests fail", func() bool { return l.peersNow()["b:1"].unreachable })
+		g.until("requests fail", func() bool { return l.peersNow()["b:1"].Unreachable })
 		g.net.HealAll()
-		g.until("the replica answers", func() bool { return l.peersNow()["b:1"].alive })
+		g.until("the replica answers", func() bool { return l.peersNow()["b:1"].Alive })
 		g.until("there is room", func() bool { return !l.noRoom(0) })
 		g.fill(1)
 	})
@@ -681,7 +682,7 @@ func (g *trio) leaveWitnessBehind(size int) {
 	a.SetActiveExpire(false)
 	g.writeLong("PSETEX expired 1", 1)
 	g.net.Partition([]string{"a", "b"}, []string{"w"})
-	g.until("the witness is silent", func() bool { return !a.peersNow()["w:1~w"].alive })
+	g.until("the witness is silent", func() bool { return !a.peersNow()["w:1~w"].Alive })
 	g.fill(tickLagEntries)
 	g.snapshotLongKey(a, size)
 	g.until("the replica has all", func() bool {
@@ -811,7 +812,7 @@ func TestVotingWitnessIsSentKeysThatTheReplicaLacks(t *testing.T) {
 		b.reportNothingDurable()
 		g.net.Partition([]string{"a", "b"}, []string{"w"})
 		g.fill(tickLagEntries)
-		g.until("the witness is silent", func() bool { return !a.peersNow()["w:1~w"].alive })
+		g.until("the witness is silent", func() bool { return !a.peersNow()["w:1~w"].Alive })
 		g.snapshotLongKey(a, size)
 		g.limitDisk(w, size/2)
 		g.stop(b)
@@ -862,7 +863,7 @@ func TestWitnessCatchesUpWithALeaderThatCompacts(t *testing.T) {
 		g.placeSmallWitness(size * 3 / 2)
 		for range 20 {
 			g.writeLong("SETNX key", 1<<20) // a compaction leaves one segment of the log
-			g.fill(caughtUpEntries)
+			g.fill(plan.CaughtUpEntries)
 			if err := a.Compact(); err != nil && !replica.IsUntimely(err) {
 				t.Fatal(err)
 			}

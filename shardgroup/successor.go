@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -27,7 +28,7 @@ const (
 	// candidate that is behind. With any other cause the caller tries again later.
 	causeAsked   cause = iota
 	causeLeaving       // it is being forgotten
-	causeMoved         // it has moved to another group: see moved_leader.go
+	causeMoved         // it has moved to another group: see plan/moved.go
 	causeFull          // its disk is full: see space.go
 	causeWitness       // it is a witness: see leadAsWitness
 	causeAnyone        // it serves nobody, and has picked its candidates: any that Raft hears will do
@@ -104,15 +105,15 @@ type successor struct {
 // catching up, or applying what it has, until ctx ends: a leader answers no client before it has
 // applied everything.
 func (g *Group) Transfer(ctx context.Context, nodes ...slotmap.NodeID) error {
-	w, ok := want(g.dep.Topology.Map(), g.opt.ID)
+	w, ok := plan.Want(g.dep.Topology.Map(), g.opt.ID)
 	if !ok {
 		return ErrNotLeading
 	}
 	if len(nodes) == 0 {
 		g.awaitOthers(ctx)
 	}
-	return g.transfer(ctx, causeAsked, slices.DeleteFunc(w.data, func(id string) bool {
-		return len(nodes) > 0 && !slices.Contains(nodes, nodeOf(id))
+	return g.transfer(ctx, causeAsked, slices.DeleteFunc(w.Data, func(id string) bool {
+		return len(nodes) > 0 && !slices.Contains(nodes, slotmap.NodeOf(id))
 	}))
 }
 
@@ -197,15 +198,15 @@ func (g *Group) survey(
 	peers, config := g.peersNow(), g.replica.Configuration()
 	ids = without(ids, g.opt.ServerID)
 	slices.SortStableFunc(ids, func(a, b string) int {
-		return cmp.Compare(peers[a].lag, peers[b].lag)
+		return cmp.Compare(peers[a].Lag, peers[b].Lag)
 	})
 	for _, id := range ids {
-		promising := peers[id].alive && g.replica.Matched(id) >= enough
+		promising := peers[id].Alive && g.replica.Matched(id) >= enough
 		if best.fitness == fit && (best.applied >= enough || !promising) {
 			continue // a question to it could take long, and change little
 		}
 		server, _ := config.Find(id)
-		c := g.examine(ctx, why, id, candidate{voter: server.Voter, alive: peers[id].alive})
+		c := g.examine(ctx, why, id, candidate{voter: server.Voter, alive: peers[id].Alive})
 		if f := rate(why, c); f > best.fitness || f == fit && c.applied >= best.applied {
 			best = successor{id: id, fitness: f, applied: c.applied}
 		}
@@ -235,7 +236,7 @@ func (g *Group) CouldBeElected(ctx context.Context) bool {
 		self.commits = commitsStall
 	}
 	for i, id := range voters {
-		voters[i] = nodeServer(id)
+		voters[i] = slotmap.DataID(id)
 	}
 	return rate(causeFull, self) == fit && g.dep.Bus.ConnectsToMajority(ctx, voters)
 }

@@ -5,7 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // successorInterval is how often a witness that leads looks for a data member to take over: no
@@ -51,15 +53,15 @@ func (g *Group) leadAsWitness(term uint64) replica.LeaderChange {
 // those that are only in Raft's configuration. With early it leaves out those that have moved.
 func (g *Group) witnessCandidates(early bool) []string {
 	m := g.dep.Topology.Map()
-	w, ok := want(m, g.opt.ID)
+	w, ok := plan.Want(m, g.opt.ID)
 	if !ok {
 		return nil
 	}
 	others := slices.DeleteFunc(g.dataMembers(), func(id string) bool {
-		moved := w.hasMoved(id) && slices.Contains(m.Group(g.opt.ID).Former, nodeOf(id))
-		return slices.Contains(w.data, id) || early && moved
+		moved := w.HasMoved(id) && slices.Contains(m.Group(g.opt.ID).Former, slotmap.NodeOf(id))
+		return slices.Contains(w.Data, id) || early && moved
 	})
-	return append(w.data, others...)
+	return append(w.Data, others...)
 }
 
 // errLogTooShort makes a witness start again with an empty log: see lacksNeededLog.

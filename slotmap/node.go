@@ -100,6 +100,19 @@ func SplitServerID(serverID string) (id NodeID, incarnation string, ok bool) {
 	return NodeID(serverID), "", false
 }
 
+// NodeOf returns the node of a server id.
+func NodeOf(serverID string) NodeID {
+	id, _, _ := SplitServerID(serverID)
+	return id
+}
+
+// DataID returns the server id of a server's node as a data member. That is also the node's name on
+// the bus, which does not know of roles.
+func DataID(serverID string) string {
+	id, incarnation, _ := SplitServerID(serverID)
+	return ServerID(id, incarnation)
+}
+
 // BusAddr is where peers dial the node's cluster bus.
 func (n *Node) BusAddr() string {
 	port := n.BusPort

@@ -1,4 +1,4 @@
-package shardgroup
+package plan
 
 import (
 	"fmt"
@@ -84,21 +84,21 @@ func everyState(id string, fates ...fate) []memberState {
 
 // checkConverges takes one case; dead is a set of bits.
 func checkConverges(t *testing.T, states []memberState, dead int) {
-	have, w := servers([]string{"a"}), wanted{data: []string{"a"},
+	have, w := servers([]string{"a"}), Wanted{Data: []string{"a"},
 		nodes: map[string]bool{"a": true}}
-	peers := map[string]peerState{}
+	peers := map[string]Peer{}
 	for i, s := range states {
 		if s.member {
 			have.Servers = append(have.Servers, replica.Server{ID: s.id, Voter: s.voter})
 		}
-		w.nodes[s.id], peers[s.id] = true, peerState{alive: dead>>i&1 == 0, dead: dead>>i&1 != 0}
+		w.nodes[s.id], peers[s.id] = true, Peer{Alive: dead>>i&1 == 0, Dead: dead>>i&1 != 0}
 		switch {
 		case s.fate == leaves || s.fate == left:
 			w.leaving = append(w.leaving, s.id)
 		case s.fate == stays && slotmap.IsWitnessID(s.id):
-			w.witness = s.id
+			w.Witness = s.id
 		case s.fate == stays:
-			w.data = append(w.data, s.id)
+			w.Data = append(w.Data, s.id)
 		}
 	}
 	if !hasMajority(have, peers) {
@@ -110,20 +110,20 @@ func checkConverges(t *testing.T, states []memberState, dead int) {
 			inMap = append(inMap, s.id)
 		}
 	}
-	w.placed = true
+	w.Placed = true
 	began := func() string { return fmt.Sprintf("%+v, dead %05b", states, dead) }
 	const enough = 20
 	for range enough {
-		s, before := nextStep("a", have, w, peers), witnessesAreMajority(have.VoterIDs())
+		s, before := Next("a", have, w, peers), witnessesAreMajority(have.VoterIDs())
 		switch i := slices.IndexFunc(have.Servers,
-			func(x replica.Server) bool { return x.ID == s.server }); s.kind {
-		case stepLearner:
-			have.Servers = append(have.Servers, replica.Server{ID: s.server})
-		case stepPromote:
+			func(x replica.Server) bool { return x.ID == s.Server }); s.Kind {
+		case AddLearner:
+			have.Servers = append(have.Servers, replica.Server{ID: s.Server})
+		case Promote:
 			have.Servers[i].Voter = true
-		case stepRemove:
+		case Remove:
 			have.Servers = slices.Delete(have.Servers, i, i+1)
-		case stepNone:
+		case None:
 			if dropped(&inMap, have, &w) {
 				continue
 			}
@@ -132,13 +132,13 @@ func checkConverges(t *testing.T, states []memberState, dead int) {
 			}
 			return
 		default:
-			t.Fatalf("%s: %s at %+v", began(), s.kind, have)
+			t.Fatalf("%s: %s at %+v", began(), s.Kind, have)
 		}
 		if !hasMajority(have, peers) {
-			t.Fatalf("%s: %s %s leaves no majority: %+v", began(), s.kind, s.server, have)
+			t.Fatalf("%s: %s %s leaves no majority: %+v", began(), s.Kind, s.Server, have)
 		}
 		if !before && witnessesAreMajority(have.VoterIDs()) {
-			t.Fatalf("%s: after %s %s witnesses are a majority: %+v", began(), s.kind, s.server, have)
+			t.Fatalf("%s: after %s %s witnesses are a majority: %+v", began(), s.Kind, s.Server, have)
 		}
 	}
 	t.Fatalf("%s: no end: %+v", began(), have)
@@ -146,14 +146,14 @@ func checkConverges(t *testing.T, states []memberState, dead int) {
 
 // dropped does what the map does next: it drops a forgotten member that is out, and names a witness
 // or lets it go.
-func dropped(inMap *[]string, have replica.Configuration, w *wanted) bool {
+func dropped(inMap *[]string, have replica.Configuration, w *Wanted) bool {
 	for i, id := range *inMap {
 		if _, in := have.Find(id); !in {
 			*inMap = slices.Delete(*inMap, i, i+1)
-			if w.witness == "" {
-				w.witness = "w~w"
+			if w.Witness == "" {
+				w.Witness = "w~w"
 			} else {
-				w.witness = ""
+				w.Witness = ""
 			}
 			return true
 		}
@@ -164,23 +164,23 @@ func dropped(inMap *[]string, have replica.Configuration, w *wanted) bool {
 // unfinished says what a configuration lacks, "" if it is as wanted, as far as it can be: a server
 // that is dead gets no vote, and then those that are not forgotten stay for theirs; and nobody goes
 // whose vote is needed.
-func unfinished(have replica.Configuration, w wanted, peers map[string]peerState) string {
+func unfinished(have replica.Configuration, w Wanted, peers map[string]Peer) string {
 	if witnessesAreMajority(have.VoterIDs()) {
 		return "witnesses are a majority"
 	}
 	waits := false
-	for _, id := range append(slices.Clone(w.data), w.witness) {
+	for _, id := range append(slices.Clone(w.Data), w.Witness) {
 		switch s, ok := have.Find(id); {
 		case id == "" || ok && s.Voter:
 		// a witness beside an odd number of votes would be in the way
-		case peers[id].dead, id == w.witness && waits:
+		case peers[id].Dead, id == w.Witness && waits:
 			waits = true
 		default:
 			return id + " has no vote"
 		}
 	}
 	for _, s := range have.Servers {
-		wanted := slices.Contains(w.data, s.ID) || s.ID == w.witness
+		wanted := slices.Contains(w.Data, s.ID) || s.ID == w.Witness
 		if needed := s.Voter && !canSpare(have, s.ID, peers); !wanted && !needed &&
 			(!waits || slices.Contains(w.leaving, s.ID)) {
 			return s.ID + " is still there"
@@ -190,10 +190,10 @@ func unfinished(have replica.Configuration, w wanted, peers map[string]peerState
 }
 
 // hasMajority reports whether enough voters are alive.
-func hasMajority(have replica.Configuration, peers map[string]peerState) bool {
+func hasMajority(have replica.Configuration, peers map[string]Peer) bool {
 	alive := 0
 	for _, s := range have.Servers {
-		if s.Voter && !peers[s.ID].dead {
+		if s.Voter && !peers[s.ID].Dead {
 			alive++
 		}
 	}
