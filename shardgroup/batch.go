@@ -8,7 +8,6 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
-	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 const (
@@ -28,7 +27,7 @@ type batch struct {
 	proposal   *replica.Proposal
 	proposed   time.Time
 	full       bool // more requests waited than fit into the entry
-	locksState bool // it holds Group.stateLock
+	locksState bool // it holds proposer.stateLock
 
 	// Guarded by inflight.mu.
 	lostIn  uint64         // the entry's term, if leadership has ended before its commit; else 0
@@ -64,36 +63,36 @@ func (b *batch) giveUp() {
 
 // EndRequests answers all requests that wait, and those that are yet to come: the member
 // is about to be closed, and so are the connections of the clients that wait.
-func (g *Group) EndRequests() {
-	finishAll(g.queue.close(), ErrClosed)
-	g.inflight.expireAll() // propose expires a batch that is not in flight yet
+func (c *committer) EndRequests() {
+	finishAll(c.queue.close(), ErrClosed)
+	c.inflight.expireAll() // propose expires a batch that is not in flight yet
 }
 
 // Do hands the request to consensus and returns when it is answered into r.W (nil),
 // when it certainly did not run (ErrNotRun) or when its outcome is unknown
 // (ErrIndeterminate: r, its writer and the memory of its arguments are lost to the
 // caller, since the applier may still look at r).
-func (g *Group) Do(r *fsm.Request) error {
-	if !g.Leading() {
+func (c *committer) Do(r *fsm.Request) error {
+	if !c.Leading() {
 		return ErrNotLeading
 	}
-	p := g.getPending(r)
-	taken, ok := g.queue.add(p)
+	p := c.getPending(r)
+	taken, ok := c.queue.add(p)
 	if !ok {
 		return ErrClosed
 	}
 	if len(taken) > 0 {
-		g.proposed <- g.propose(taken)
+		c.proposed <- c.propose(taken)
 	} else {
-		g.wakeExpire()
+		c.wakeExpire()
 	}
 	err := <-p.done
 	if err == nil {
-		g.noteWait(r)
+		c.noteWait(r)
 	}
 	if err != ErrIndeterminate { // after ErrIndeterminate the batch still refers to p
 		p.req = nil
-		g.pool.Put(p)
+		c.pool.Put(p)
 	}
 	return err
 }
@@ -101,27 +100,27 @@ func (g *Group) Do(r *fsm.Request) error {
 // Submit is Do for several requests at once, and does not wait for them. tell[i] is called once
 // with the outcome of requests[i], from any goroutine, maybe before Submit returns, and must return
 // at once. Neither slice is kept.
-func (g *Group) Submit(requests []*fsm.Request, tell []func(err error)) {
-	if !g.Leading() {
+func (c *committer) Submit(requests []*fsm.Request, tell []func(err error)) {
+	if !c.Leading() {
 		tellAll(tell, ErrNotLeading)
 		return
 	}
 	now := time.Now()
 	all, pendings := make([]pending, len(requests)), make([]*pending, len(requests))
 	for i := range all {
-		all[i] = pending{req: requests[i], tell: g.alsoNoteWait(requests[i], tell[i]), since: now}
+		all[i] = pending{req: requests[i], tell: c.alsoNoteWait(requests[i], tell[i]), since: now}
 		pendings[i] = &all[i]
 	}
-	taken, ok := g.queue.add(pendings...)
+	taken, ok := c.queue.add(pendings...)
 	switch {
 	case !ok:
 		tellAll(tell, ErrClosed)
 	case len(taken) == 0:
-		g.wakeExpire()
-	case slices.ContainsFunc(taken, evaluates), g.clock.jumpedAhead(): // propose may take long
-		g.wg.Go(func() { g.proposed <- g.propose(taken) })
+		c.wakeExpire()
+	case slices.ContainsFunc(taken, evaluates), c.clock.jumpedAhead(): // propose may take long
+		c.wg.Go(func() { c.proposed <- c.propose(taken) })
 	default:
-		g.proposed <- g.propose(taken)
+		c.proposed <- c.propose(taken)
 	}
 }
 
@@ -131,8 +130,8 @@ func tellAll(tell []func(err error), err error) {
 	}
 }
 
-func (g *Group) getPending(r *fsm.Request) *pending {
-	p, _ := g.pool.Get().(*pending)
+func (c *committer) getPending(r *fsm.Request) *pending {
+	p, _ := c.pool.Get().(*pending)
 	if p == nil {
 		p = &pending{done: make(chan error, 1)}
 	}
@@ -144,100 +143,100 @@ func (g *Group) getPending(r *fsm.Request) *pending {
 // fit go back to the queue. It returns nil if it proposed nothing. The goroutine that took the
 // requests out of the queue calls it. No second entry is made until the commit loop knows the
 // outcome of this one.
-func (g *Group) propose(taken []*pending) *batch {
-	if g.clock.jumpedAhead() {
-		g.awaitMedian()
+func (c *committer) propose(taken []*pending) *batch {
+	if c.clock.jumpedAhead() {
+		c.awaitMedian()
 	}
-	if !g.Leading() {
+	if !c.Leading() {
 		finishAll(taken, ErrNotLeading)
 		return nil
 	}
-	if taken = g.refuseWrites(refuseGone(taken)); len(taken) == 0 {
+	if taken = c.refuseWrites(refuseGone(taken)); len(taken) == 0 {
 		return nil
 	}
-	b := g.spare
+	b := c.spare
 	if b == nil {
 		b = &batch{}
 	}
-	g.spare = nil
-	data := g.compose(b, taken)
+	c.spare = nil
+	data := c.compose(b, taken)
 	var problem error
 	switch {
 	case len(data) > maxRequestBytes:
 		problem = ErrTooLarge
-	case len(data) > 2*maxEntryBytes && g.noRoom(len(data)): // smaller entries fit into the reserve
+	case len(data) > 2*maxEntryBytes && c.lacksSpace(len(data)): // smaller ones fit the reserve
 		problem = ErrNoSpace
 	}
 	if problem != nil {
 		b.fail(problem)
-		g.unlockState(b)
+		c.unlockState(b)
 		return nil
 	}
-	g.inflight.put(b)
-	if g.queue.isClosed() {
-		g.inflight.expireAll()
+	c.inflight.put(b)
+	if c.queue.isClosed() {
+		c.inflight.expireAll()
 	}
-	g.wakeExpire()
-	g.proposals.Add(1)
-	b.proposal = g.replica.Propose(data)
+	c.wakeExpire()
+	c.proposals.Add(1)
+	b.proposal = c.replica.Propose(data)
 	return b
 }
 
 // compose makes the entry of a batch. What does not fit goes back to the queue.
-func (g *Group) compose(b *batch, taken []*pending) []byte {
+func (c *committer) compose(b *batch, taken []*pending) []byte {
 	var left []*pending
 	taken, behindOvertaken := splitBehindOvertaken(taken)
 	taken, later := splitAtWithdrawals(taken)
 	scripts := slices.ContainsFunc(taken, evaluates)
 	// Wait even for a slow tick: a script that runs before it is applied has to run again.
-	b.locksState = scripts && g.stateLock.lockWithin(g.opt.RequestTimeout)
-	b.seq, b.proposed = g.seq.Add(1), time.Now()
-	h := g.header(fsm.KindCommands, b.seq)
+	b.locksState = scripts && c.stateLock.lockWithin(c.opt.RequestTimeout)
+	b.seq, b.proposed = c.seq.Add(1), time.Now()
+	h := c.header(fsm.KindCommands, b.seq)
 	if scripts {
-		taken, left = g.evaluate(h, taken)
+		taken, left = c.evaluate(h, taken)
 	}
-	data := g.encode(b, h, taken)
+	data := c.encode(b, h, taken)
 	n := len(b.requests)
 	left = slices.Concat(taken[n:], left, later, behindOvertaken)
 	b.pendings, b.full = taken[:n], len(left) > 0
-	if b.full && !g.queue.putBack(left) {
+	if b.full && !c.queue.putBack(left) {
 		finishAll(left, ErrClosed)
 	}
 	return data
 }
 
-// unlockState unlocks Group.stateLock if the batch has locked it.
-func (g *Group) unlockState(b *batch) {
+// unlockState unlocks proposer.stateLock if the batch has locked it.
+func (c *committer) unlockState(b *batch) {
 	if b.locksState {
 		b.locksState = false
-		g.stateLock.unlock()
+		c.stateLock.unlock()
 	}
 }
 
 // encode writes as many requests into an entry as fit, at least one.
-func (g *Group) encode(b *batch, h fsm.Header, taken []*pending) []byte {
-	g.enc.Begin(h)
-	g.addRoom()
+func (c *committer) encode(b *batch, h fsm.Header, taken []*pending) []byte {
+	c.enc.Begin(h)
+	c.addRoom()
 	for _, p := range taken {
-		if g.enc.Size() >= maxEntryBytes {
+		if c.enc.Size() >= maxEntryBytes {
 			break
 		}
-		g.enc.AddRequest(p.req)
+		c.enc.AddRequest(p.req)
 		b.requests = append(b.requests, p.req)
 	}
-	g.enc.AddVictims(g.victims(h, g.enc.Size()))
-	return g.enc.Finish()
+	c.enc.AddVictims(c.victims(h, c.enc.Size()))
+	return c.enc.Finish()
 }
 
 // conclude is called with the outcome of a batch's proposal. If the applier has not taken the
 // batch, conclude fails its requests, or leaves them in flight until the log tells their fate.
-func (g *Group) conclude(b *batch, err error) {
-	g.unlockState(b)
+func (c *committer) conclude(b *batch, err error) {
+	c.unlockState(b)
 	if term := b.proposal.LostIn(); term != 0 {
-		g.inflight.lost(b, term)
+		c.inflight.lost(b, term)
 		return
 	}
-	left := g.inflight.take(b.seq) != nil
+	left := c.inflight.take(b.seq) != nil
 	switch {
 	case left && errors.Is(err, replica.ErrNotRun):
 		b.fail(ErrNotLeading)
@@ -245,25 +244,23 @@ func (g *Group) conclude(b *batch, err error) {
 		b.fail(ErrIndeterminate)
 	}
 	if left || err == nil { // otherwise the applier may still be using b
-		g.queue.recycle(b.pendings)
+		c.queue.recycle(b.pendings)
 		b.reset()
-		g.spare = b
+		c.spare = b
 	}
 }
 
-// header stamps an entry with the cluster's level, the group's time, and a seed for everything
-// random in it. A new leader may have an older map than the one before had: the group's level does
-// not fall because of that. Nor does it wait for a map below slotmap.BaseLevel to be raised.
-func (g *Group) header(kind fsm.Kind, seq uint64) fsm.Header {
-	g.stamp.Lock()
-	defer g.stamp.Unlock()
-	m := g.Machine()
-	h := fsm.Header{
-		Kind: kind, Level: max(g.dep.Topology.Map().Level, m.Level(), slotmap.BaseLevel),
-		Now: g.clock.now(m.Now()), Seed: g.rng.Uint64(), Proposer: g.proposer, Seq: seq,
+// refuseWrites finishes the requests that write if there is no room for them, and
+// returns the rest: reads that need an entry, to let keys expire.
+func (c *committer) refuseWrites(taken []*pending) []*pending {
+	if !c.lacksSpace(0) {
+		return taken
 	}
-	if kind == fsm.KindCommands && g.dep.Nodes != nil {
-		h.Nodes = g.dep.Nodes()
-	}
-	return h
+	return slices.DeleteFunc(taken, func(p *pending) bool {
+		if !slices.ContainsFunc(p.req.Ops, func(op fsm.Op) bool { return op.Grows() }) {
+			return false
+		}
+		p.finish(ErrNoSpace)
+		return true
+	})
 }

@@ -188,9 +188,6 @@ func (c *clock) ahead(applied int64) time.Duration {
 	return max(0, time.Duration(applied-c.trusted())*time.Millisecond)
 }
 
-// now is the time that this member would stamp an entry with.
-func (g *Group) now() int64 { return g.clock.now(g.Machine().Now()) }
-
 // TrustedTime returns wall, a recent reading of this machine's clock in ms since 1970, or the
 // median of the voters' clocks if that disagrees.
 func (g *Group) TrustedTime(wall int64) int64 { return g.clock.correct(wall) }
@@ -219,57 +216,63 @@ func (r *leaderTerm) warnIfAhead() {
 	}
 }
 
+// timekeeper keeps a clock's median up to date, by asking the voters.
+type timekeeper struct {
+	*base
+	clock *clock
+}
+
 // beginClock readies the clock for the first entry of the term.
-func (g *Group) beginClock() {
-	if g.clock.median.Load() == 0 && g.dep.Topology.Map().Allows(slotmap.LevelThird) {
-		g.awaitMedian()
+func (t *timekeeper) beginClock() {
+	if t.clock.median.Load() == 0 && t.topology.Map().Allows(slotmap.LevelThird) {
+		t.awaitMedian()
 	} else {
-		trySignal(g.clock.ask)
+		trySignal(t.clock.ask)
 	}
-	g.clock.reset()
+	t.clock.reset()
 }
 
 // awaitMedian asks the voters, and waits until the median is known, for clockTimeout at most.
-func (g *Group) awaitMedian() {
+func (t *timekeeper) awaitMedian() {
 	known := make(chan struct{}, 1)
-	g.wg.Go(func() {
-		ctx, cancel := g.untilStop()
+	t.wg.Go(func() {
+		ctx, cancel := t.untilStop()
 		defer cancel()
 		defer trySignal(known)
-		g.askClocks(ctx, known)
+		t.askClocks(ctx, known)
 	})
 	<-known
 }
 
 // checkClock has the voters asked if this machine's clock has jumped, or their number has changed.
-func (g *Group) checkClock() {
-	asked := g.clock.asked.Load()
-	if !asked.own.agrees(g.clock.own()) || asked.voters != g.replica.Configuration().Voters() {
-		trySignal(g.clock.ask)
+func (t *timekeeper) checkClock() {
+	asked := t.clock.asked.Load()
+	if !asked.own.agrees(t.clock.own()) || asked.voters != t.replica.Configuration().Voters() {
+		trySignal(t.clock.ask)
 	}
 }
 
 // watchClocks keeps the median up to date while a data member is open. It wakes with watchLag.
-func (g *Group) watchClocks() {
-	ctx, cancel := g.untilStop()
+func (t *timekeeper) watchClocks() {
+	ctx, cancel := t.untilStop()
 	defer cancel()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var due time.Time
 	for {
 		select {
-		case <-g.stop:
+		case <-t.stop:
 			return
-		case <-g.clock.ask:
+		case <-t.clock.ask:
 		case <-timer.C:
 			timer.Reset(replica.UntilAligned(lagInterval))
 			if time.Now().Before(due) {
-				g.checkClock()
+				t.checkClock()
 				continue
 			}
 		}
 		due = time.Now()
-		if answered := g.askClocks(ctx, nil); answered && g.WrongClocks() == "" {
+		if answered := t.askClocks(ctx, nil); answered && *t.clock.wrong.Load() == "" {
 			due = due.Add(clockInterval - lagInterval/2)
 		}
 	}
@@ -278,15 +281,15 @@ func (g *Group) watchClocks() {
 // askClocks asks the voters for their clocks, sets the median, and reports whether another voter
 // has answered. If a majority agrees with this machine's clock, the other answers cannot move the
 // median far: it then sets that and signals known, if not nil, without waiting for them.
-func (g *Group) askClocks(ctx context.Context, known chan struct{}) (answered bool) {
-	c, config := g.clock, g.replica.Configuration()
+func (t *timekeeper) askClocks(ctx context.Context, known chan struct{}) (answered bool) {
+	c, config := t.clock, t.replica.Configuration()
 	own, voters := c.own(), config.Voters()
 	c.asked.Store(&clockPoll{own: own, voters: voters})
 	defer c.judged.Store(int64(own))
 	clocks, agreeing := make(map[string]origin), 0
-	for id, clock := range g.readClocks(ctx, config, own) {
+	for id, clock := range t.readClocks(ctx, config, own) {
 		clocks[id] = clock
-		answered = answered || id != g.opt.ServerID
+		answered = answered || id != t.opt.ServerID
 		if clock.agrees(own) {
 			if agreeing++; answered && agreeing > voters/2 {
 				c.median.Store(int64(own))
@@ -299,18 +302,18 @@ func (g *Group) askClocks(ctx context.Context, known chan struct{}) (answered bo
 	case answered:
 		median := slices.Sorted(maps.Values(clocks))[(len(clocks)-1)/2]
 		c.median.Store(int64(median))
-		clocks[g.opt.ServerID] = own // also if this member has no vote
-		g.reportClocks(clocks, median)
-	case voters == 1 && len(clocks) == 1 || !g.dep.Topology.Map().Allows(slotmap.LevelThird):
+		clocks[t.opt.ServerID] = own // also if this member has no vote
+		t.reportClocks(clocks, median)
+	case voters == 1 && len(clocks) == 1 || !t.topology.Map().Allows(slotmap.LevelThird):
 		c.median.Store(0)
-		g.reportClocks(nil, 0)
+		t.reportClocks(nil, 0)
 	}
 	return answered
 }
 
 // readClocks yields the server id and the clock of each voter that answers within clockTimeout, as
 // the answers arrive. own is the reading for this member.
-func (g *Group) readClocks(
+func (t *timekeeper) readClocks(
 	ctx context.Context, config replica.Configuration, own origin,
 ) iter.Seq2[string, origin] {
 	type answer struct {
@@ -328,11 +331,11 @@ func (g *Group) readClocks(
 		for _, s := range config.Servers {
 			switch {
 			case !s.Voter:
-			case s.ID == g.opt.ServerID:
+			case s.ID == t.opt.ServerID:
 				answers <- answer{s.ID, own, true}
 			default:
 				wg.Go(func() {
-					clock, ok := g.readClock(ctx, s.ID)
+					clock, ok := t.readClock(ctx, s.ID)
 					answers <- answer{s.ID, clock, ok}
 				})
 			}
@@ -346,20 +349,20 @@ func (g *Group) readClocks(
 }
 
 // readClock asks another member for its clock, which counts as read halfway through the call.
-func (g *Group) readClock(ctx context.Context, id string) (clock origin, ok bool) {
-	sent := time.Since(g.clock.began)
-	wall, err := decodeIndex(g.call(ctx, id, clockMethod, nil))
-	took := time.Since(g.clock.began) - sent
+func (t *timekeeper) readClock(ctx context.Context, id string) (clock origin, ok bool) {
+	sent := time.Since(t.clock.began)
+	wall, err := decodeIndex(t.call(ctx, id, clockMethod, nil))
+	took := time.Since(t.clock.began) - sent
 	return origin(int64(wall) - (sent + took/2).Milliseconds()), err == nil && took <= clockTimeout
 }
 
 // serveClock answers clockMethod.
-func (g *Group) serveClock(context.Context, bus.Identity, []byte) ([]byte, error) {
-	return binary.BigEndian.AppendUint64(nil, uint64(g.clock.wall())), nil
+func (t *timekeeper) serveClock(context.Context, bus.Identity, []byte) ([]byte, error) {
+	return binary.BigEndian.AppendUint64(nil, uint64(t.clock.wall())), nil
 }
 
 // reportClocks sets WrongClocks, and logs when that alarm begins and ends.
-func (g *Group) reportClocks(clocks map[string]origin, median origin) {
+func (t *timekeeper) reportClocks(clocks map[string]origin, median origin) {
 	var list []string
 	for _, id := range slices.Sorted(maps.Keys(clocks)) {
 		if !clocks[id].agrees(median) {
@@ -367,11 +370,11 @@ func (g *Group) reportClocks(clocks map[string]origin, median origin) {
 		}
 	}
 	wrong := strings.Join(list, ",")
-	switch before := *g.clock.wrong.Swap(&wrong); {
+	switch before := *t.clock.wrong.Swap(&wrong); {
 	case before == "" && wrong != "":
-		g.log.Warn("a clock disagrees with the median of the voters' clocks", "seconds", wrong,
+		t.log.Warn("a clock disagrees with the median of the voters' clocks", "seconds", wrong,
 			"hint", "set it right: keys expire by the median, or by the earlier of two clocks")
 	case before != "" && wrong == "":
-		g.log.Info("the voters' clocks agree again")
+		t.log.Info("the voters' clocks agree again")
 	}
 }

@@ -1,8 +1,11 @@
 package shardgroup
 
 import (
+	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 )
 
@@ -31,17 +34,45 @@ import (
 // queue, with ErrIndeterminate in flight, blocking commands excepted. Why there is one entry at a
 // time, and what the waiting gains: DESIGN.md.
 
+// committer takes the clients' requests through the log.
+type committer struct {
+	*proposer
+	awaitMedian func()                  // timekeeper.awaitMedian
+	lacksSpace  func(bytes int) bool    // diskSpace.lacksSpace
+	memory      func() *fsm.MemoryRules // see Deps.Memory
+
+	proposals atomic.Uint64
+	queue     *queue
+	inflight  *inflight
+	proposed  chan *batch // passes the result of propose to the commit loop; capacity 1
+	enc       fsm.Encoder // used only within propose, which never runs twice at once
+	spare     *batch      // a finished batch for propose to reuse
+	pool      sync.Pool
+	expiring  atomic.Bool   // the timer of expire is running
+	waits     chan struct{} // wakes expire; capacity 1
+	waited    chan struct{} // a client has begun to wait for a key; capacity 1
+}
+
+func newCommitter(p *proposer, clocks *timekeeper, space *diskSpace, d *Deps) *committer {
+	q := &queue{}
+	return &committer{
+		proposer: p, awaitMedian: clocks.awaitMedian, lacksSpace: space.lacksSpace, memory: d.Memory,
+		queue: q, inflight: &inflight{queue: q}, proposed: make(chan *batch, 1),
+		waits: make(chan struct{}, 1), waited: make(chan struct{}, 1),
+	}
+}
+
 // expiryChecks is how many times per RequestTimeout expire checks the waiting requests.
 const expiryChecks = 80
 
 // lostTimeout is the age at which a write expires if leadership has ended before its commit. By
 // default it is below the two seconds after which Jedis sends a write again.
-func (g *Group) lostTimeout() time.Duration { return g.opt.NodeTimeout * 3 / 2 }
+func (c *committer) lostTimeout() time.Duration { return c.opt.NodeTimeout * 3 / 2 }
 
 // commitLoop waits for the outcome of each entry and lets the next one be made: by
 // itself, or by the connection whose request completes it.
 type commitLoop struct {
-	g     *Group
+	c     *committer
 	pacer pacer
 	timer *time.Timer   // ends the wait for more requests
 	limit time.Duration // of that wait; guarded by the queue's lock while it is armed
@@ -49,13 +80,13 @@ type commitLoop struct {
 }
 
 // commitEntries is the goroutine of the commit loop.
-func (g *Group) commitEntries() {
-	l := &commitLoop{g: g, timer: time.NewTimer(0)}
+func (c *committer) commitEntries() {
+	l := &commitLoop{c: c, timer: time.NewTimer(0)}
 	l.timer.Stop()
-	g.queue.onWait = func() { l.timer.Reset(l.limit) }
-	outcomes := g.replica.NewWaiter()
+	c.queue.onWait = func() { l.timer.Reset(l.limit) }
+	outcomes := c.replica.NewWaiter()
 	defer outcomes.Close()
-	defer g.inflight.giveUp()
+	defer c.inflight.giveUp()
 	for {
 		b, open := l.next()
 		if !open {
@@ -77,7 +108,7 @@ func (l *commitLoop) follow(outcomes *replica.Waiter, b *batch) {
 	} else {
 		l.pacer.ended(len(b.pendings), time.Since(b.proposed))
 	}
-	l.g.conclude(b, err)
+	l.c.conclude(b, err)
 	if err == nil {
 		l.evictOvershoot()
 	}
@@ -86,7 +117,7 @@ func (l *commitLoop) follow(outcomes *replica.Waiter, b *batch) {
 // next returns the next batch that was proposed, nil if proposing failed. open is false once the
 // group is closed.
 func (l *commitLoop) next() (b *batch, open bool) {
-	q := l.g.queue
+	q := l.c.queue
 	more := l.pacer.plan()
 	l.limit = l.pacer.waitLimit()
 	taken, waited, open := q.arm(more)
@@ -95,12 +126,12 @@ func (l *commitLoop) next() (b *batch, open bool) {
 	}
 	if len(taken) > 0 {
 		l.pacer.gathered(len(taken) - waited)
-		return l.g.propose(taken), true
+		return l.c.propose(taken), true
 	}
 	defer l.timer.Stop()
 	for {
 		select {
-		case b := <-l.g.proposed:
+		case b := <-l.c.proposed:
 			if b != nil {
 				l.pacer.gathered(len(b.pendings) - waited)
 			}
@@ -108,34 +139,34 @@ func (l *commitLoop) next() (b *batch, open bool) {
 		case <-l.timer.C:
 			if taken := q.takeArmed(); len(taken) > 0 {
 				l.pacer.gathered(len(taken) - waited)
-				return l.g.propose(taken), true
+				return l.c.propose(taken), true
 			}
-		case <-l.g.stop:
+		case <-l.c.stop:
 			if q.finished() {
 				return nil, false
 			}
-			return <-l.g.proposed, true
+			return <-l.c.proposed, true
 		}
 	}
 }
 
 // expire gives up requests that have waited too long, until the group is closed. It looks for them
 // only while requests wait.
-func (g *Group) expire() {
-	every := max(g.opt.RequestTimeout/expiryChecks, time.Millisecond)
+func (c *committer) expire() {
+	every := max(c.opt.RequestTimeout/expiryChecks, time.Millisecond)
 	t := time.NewTimer(every)
 	defer t.Stop()
 	for {
 		select {
-		case <-g.waits:
+		case <-c.waits:
 			t.Reset(every)
 		case now := <-t.C:
-			finishAll(g.queue.expire(now.Add(-g.opt.RequestTimeout)), ErrNoQuorum)
-			g.inflight.expire(now, g.opt.RequestTimeout, g.lostTimeout())
-			if g.requestsWait() {
+			finishAll(c.queue.expire(now.Add(-c.opt.RequestTimeout)), ErrNoQuorum)
+			c.inflight.expire(now, c.opt.RequestTimeout, c.lostTimeout())
+			if c.requestsWait() {
 				t.Reset(every)
 			}
-		case <-g.stop:
+		case <-c.stop:
 			return
 		}
 	}
@@ -143,22 +174,22 @@ func (g *Group) expire() {
 
 // wakeExpire starts the timer of expire, unless it runs. It is called after a request was queued or
 // proposed.
-func (g *Group) wakeExpire() {
-	if !g.expiring.Load() && g.expiring.CompareAndSwap(false, true) {
-		g.waits <- struct{}{}
+func (c *committer) wakeExpire() {
+	if !c.expiring.Load() && c.expiring.CompareAndSwap(false, true) {
+		c.waits <- struct{}{}
 	}
 }
 
 // requestsWait reports whether any request is queued or in flight. If not, it clears g.expiring, so
 // that the next request wakes expire.
-func (g *Group) requestsWait() bool {
-	waits := func() bool { return !g.queue.empty() || !g.inflight.empty() }
+func (c *committer) requestsWait() bool {
+	waits := func() bool { return !c.queue.empty() || !c.inflight.empty() }
 	if waits() {
 		return true
 	}
-	g.expiring.Store(false)
+	c.expiring.Store(false)
 	// A request that came before this Store has not woken expire.
-	return waits() && g.expiring.CompareAndSwap(false, true)
+	return waits() && c.expiring.CompareAndSwap(false, true)
 }
 
 // Pace of entries.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
-	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -215,12 +214,6 @@ func (g *Group) serveDiverged(_ context.Context, from bus.Identity, body []byte)
 		g.diverged(list[0])
 	}
 	return nil, err
-}
-
-// isDataMember reports whether a caller is a data member of this group.
-func (g *Group) isDataMember(from bus.Identity) bool {
-	w, ok := plan.Want(g.dep.Topology.Map(), g.opt.ID)
-	return ok && slices.Contains(w.Data, from.ServerID())
 }
 
 // comparison is what a comparison of samples says.

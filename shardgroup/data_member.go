@@ -41,7 +41,7 @@ type member struct {
 	growth    logGrowth
 
 	savedKeyBytes atomic.Uint64      // keyBytesOf the state that was last written or loaded
-	makeRoom      func(bytes uint64) // Group.makeRoomToCompact
+	makeSpace     func(bytes uint64) // diskSpace.makeSpaceToCompact
 
 	mu      sync.Mutex // guards waiters
 	waiters map[chan struct{}]uint64
@@ -259,7 +259,7 @@ type frozenSnapshot struct {
 func (s frozenSnapshot) Write(w io.Writer) error {
 	size := s.member.estimateSnapshot(s.keyBytes)
 	if r := s.member.replica.Load(); r != nil && r.Compacting() {
-		s.member.makeRoom(size)
+		s.member.makeSpace(size)
 	}
 	if sink, ok := w.(persistence.SizedSink); ok {
 		sink.Expect(int64(size))

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -124,7 +123,7 @@ func (g *Group) verifyOnce(ctx context.Context) (results []Digest, missed bool, 
 	if err != nil {
 		return nil, false, err
 	}
-	w, ok := plan.Want(g.dep.Topology.Map(), g.opt.ID)
+	w, ok := plan.Want(g.topology.Map(), g.opt.ID)
 	if !ok {
 		return nil, false, ErrNotLeading
 	}
@@ -134,22 +133,6 @@ func (g *Group) verifyOnce(ctx context.Context) (results []Digest, missed bool, 
 		results = append(results, d)
 	}
 	return results, missed, nil
-}
-
-// proposeDigest proposes an entry of fsm.KindDigest, and returns its index when it is applied here.
-func (g *Group) proposeDigest(ctx context.Context) (index uint64, err error) {
-	if !g.stateLock.lockWithin(g.opt.RequestTimeout) {
-		return 0, errScriptsRun
-	}
-	defer g.stateLock.unlock()
-	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
-	defer cancel()
-	seq := g.seq.Add(1)
-	prop := g.replica.Propose(fsm.EncodeDigest(g.header(fsm.KindDigest, seq), seq))
-	if err := prop.Wait(ctx); err != nil {
-		return 0, fmt.Errorf("proposing the digest: %w", err)
-	}
-	return prop.Index(), nil
 }
 
 // digestOf fetches one member's digest. An error is also recorded in Digest.Err.

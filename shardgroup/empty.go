@@ -19,7 +19,7 @@ import (
 // count: the leader is deleting them (gates.go, step 5).
 func (g *Group) EmptyAt() (index uint64, empty bool) {
 	index = g.replica.AppliedIndex() // first, so that the keys are no older
-	m, machine := g.dep.Topology.Map(), g.Machine()
+	m, machine := g.topology.Map(), g.Machine()
 	if !g.HasState() || HasCompleteStage(machine) {
 		return 0, false
 	}

@@ -28,17 +28,17 @@ const (
 )
 
 // victims chooses the keys that an entry of the given size evicts.
-func (g *Group) victims(h fsm.Header, bytes int) []fsm.Victim {
+func (c *committer) victims(h fsm.Header, bytes int) []fsm.Victim {
 	if bytes > 2*maxEntryBytes {
 		return nil // a very large entry leaves eviction to the following entries
 	}
-	return g.victimsFor(h, int64(bytes), minEvictBytes+int64(bytes)*evictFactor)
+	return c.victimsFor(h, int64(bytes), minEvictBytes+int64(bytes)*evictFactor)
 }
 
 // victimsFor chooses keys whose eviction makes room for needed bytes more. They free about
 // budget bytes at most.
-func (g *Group) victimsFor(h fsm.Header, needed, budget int64) []fsm.Victim {
-	limit, machine := g.maxmemory(), g.Machine()
+func (c *committer) victimsFor(h fsm.Header, needed, budget int64) []fsm.Victim {
+	limit, machine := c.maxmemory(), c.Machine()
 	if limit == 0 {
 		return nil
 	}
@@ -47,9 +47,9 @@ func (g *Group) victimsFor(h fsm.Header, needed, budget int64) []fsm.Victim {
 }
 
 // maxmemory returns how many bytes the keys may take; 0: there is no limit.
-func (g *Group) maxmemory() int64 {
-	if g.dep.Memory != nil {
-		if r := g.dep.Memory(); r != nil {
+func (c *committer) maxmemory() int64 {
+	if c.memory != nil {
+		if r := c.memory(); r != nil {
 			return r.Max
 		}
 	}
@@ -57,9 +57,9 @@ func (g *Group) maxmemory() int64 {
 }
 
 // addRoom writes the machine's Room into the entry being encoded.
-func (g *Group) addRoom() {
-	if room, limited := g.Machine().Room(); limited {
-		g.enc.AddRoom(room)
+func (c *committer) addRoom() {
+	if room, limited := c.Machine().Room(); limited {
+		c.enc.AddRoom(room)
 	}
 }
 
@@ -84,40 +84,40 @@ func (r *leaderTerm) evict(ctx context.Context) {
 func (l *commitLoop) evictOvershoot() {
 	for n := 0; n < overshootEntries && l.evictGrowth(); n++ {
 	}
-	l.used = l.g.Machine().Bytes()
+	l.used = l.c.Machine().Bytes()
 }
 
 // evictGrowth commits one entry for evictOvershoot if one is needed, and reports whether it has.
 func (l *commitLoop) evictGrowth() bool {
-	g := l.g
-	limit, used := g.maxmemory(), g.Machine().Bytes()
+	c := l.c
+	limit, used := c.maxmemory(), c.Machine().Bytes()
 	if limit == 0 || used-limit <= limit/overshootPart || used <= l.used {
 		return false
 	}
-	ctx, cancel := g.untilStop()
+	ctx, cancel := c.untilStop()
 	defer cancel()
-	return g.proposeEviction(ctx, minEvictBytes+used-l.used)
+	return c.proposeEviction(ctx, minEvictBytes+used-l.used)
 }
 
 // proposeEviction proposes an entry that only evicts about budget bytes at most, and reports
 // whether one was applied. It chooses under the lock, or the duty and the commit loop could each
 // evict the same excess.
-func (g *Group) proposeEviction(ctx context.Context, budget int64) bool {
-	limit := g.maxmemory()
-	if limit == 0 || g.Machine().Bytes() <= limit || g.Full() ||
-		!g.stateLock.lockWithin(stateLockTime) {
+func (c *committer) proposeEviction(ctx context.Context, budget int64) bool {
+	limit := c.maxmemory()
+	if limit == 0 || c.Machine().Bytes() <= limit || c.Machine().Full() ||
+		!c.stateLock.lockWithin(stateLockTime) {
 		return false
 	}
-	defer g.stateLock.unlock()
-	h := g.header(fsm.KindCommands, g.seq.Add(1))
-	victims := g.victimsFor(h, 0, budget)
+	defer c.stateLock.unlock()
+	h := c.header(fsm.KindCommands, c.seq.Add(1))
+	victims := c.victimsFor(h, 0, budget)
 	if len(victims) == 0 {
 		return false
 	}
 	var enc fsm.Encoder
 	enc.Begin(h)
 	enc.AddVictims(victims)
-	return g.proposeAndWait(ctx, "eviction", enc.Finish()) == nil
+	return c.proposeAndWait(ctx, "eviction", enc.Finish()) == nil
 }
 
 // MemoryChanged is called when the rules for maxmemory have changed.

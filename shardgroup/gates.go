@@ -277,16 +277,3 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) {
 	}
 	r.quiet = *seen
 }
-
-func (g *Group) proposeGates(ctx context.Context, changes []fsm.GateChange) error {
-	if !g.stateLock.lockWithin(g.opt.RequestTimeout) {
-		return errScriptsRun
-	}
-	defer g.stateLock.unlock()
-	before, after := gateSteps(changes)
-	g.at(before)
-	h := g.header(fsm.KindGates, g.seq.Add(1))
-	err := g.proposeAndWait(ctx, "gates", fsm.EncodeGates(h, changes))
-	g.at(after)
-	return err
-}

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/persistence"
-	"github.com/redoubtdb/redoubt/resp/processors"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -76,58 +74,31 @@ type Options struct {
 	Newest          slotmap.Level          // the highest that this node knows; 0: the build's
 }
 
-// Group is this node's member of one data group.
+// Group is this node's member of one data group. It starts and stops the parts below, and runs the
+// leader loop (lead.go). No part knows the Group. The exported methods of the embedded ones are
+// Group's own.
 type Group struct {
-	dep     Deps
-	opt     Options
-	log     *slog.Logger
-	replica *replica.Replica
-	member  *member  // nil on a witness
-	witness *witness // nil on a data member
+	base
+	*committer
+	*reader
+	*scripts
+	*preparer
+	*syncs
 
-	proposer  uint64
-	seq       atomic.Uint64
-	proposals atomic.Uint64
-	queue     *queue
-	inflight  *inflight
-	proposed  chan *batch // passes the result of propose to the commit loop; capacity 1
-	enc       fsm.Encoder // used only within propose, which never runs twice at once
-	spare     *batch      // a finished batch for propose to reuse
-	pool      sync.Pool
-	expiring  atomic.Bool   // the timer of expire is running
-	waits     chan struct{} // wakes expire; capacity 1
-	waited    chan struct{} // a client has begun to wait for a key; capacity 1
-	transfers chan transferRequest
-	full      fullMembers
-	diskCheck diskCheck
-	syncedAt  atomic.Pointer[time.Time] // when durableIndex last synced the log
-	syncs     syncs
-	compared  comparisons
-	scripts   scripts
-	stateLock stateLock
-	preparing chan struct{} // held while a long write is prepared; capacity 1
-	copying   copySources
-	reads     [fsm.Lengths]processors.Long
+	dep        Deps
+	clock      *clock
+	timekeeper *timekeeper
+	space      *diskSpace
+	transfers  *transfers
+	copies     *copies
+	truncation *truncation
+	witness    *witnessRole // nil on a data member
 
-	hasCaughtUp   atomic.Bool   // see HasCaughtUp
-	caughtUpAfter atomic.Uint64 // Replica.Silences when it last caught up: see MissesWrites
-	dueIndex      atomic.Uint64 // what its leader had applied a while ago: see Lags
-	copyWait      atomic.Int64  // ns: see copyTimeout
-
-	readIndexes readIndexes
-
+	compared   comparisons
 	arrivals   arrivals
 	departures departures
 
 	keepExpired atomic.Bool // see SetActiveExpire
-	superseded  atomic.Bool // see NoteGeneration
-
-	clock *clock
-	stamp sync.Mutex // guards rng
-	rng   *rand.Rand
-
-	stop chan struct{}
-	wg   sync.WaitGroup
 }
 
 // Bootstrap writes the first configuration of a group, this server alone, into an
@@ -149,44 +120,17 @@ func Open(d Deps, o Options) (*Group, error) {
 		return nil, fmt.Errorf("shardgroup: seeding: %w", err)
 	}
 	o.Newest = cmp.Or(o.Newest, slotmap.NewestLevel)
-	g := &Group{
-		dep: d, opt: o,
-		log:       d.Logger.With("group", short(o.ID)),
-		proposer:  binary.LittleEndian.Uint64(seed[:8]),
-		clock:     newClock(o.Clock),
-		rng:       rand.New(rand.NewChaCha8(seed)),
-		queue:     &queue{},
-		inflight:  &inflight{},
-		proposed:  make(chan *batch, 1),
-		waits:     make(chan struct{}, 1),
-		waited:    make(chan struct{}, 1),
-		transfers: make(chan transferRequest),
-		stateLock: make(stateLock, 1),
-		preparing: make(chan struct{}, 1),
-		arrivals:  arrivals{turn: make(chan struct{}, 1)},
-		stop:      make(chan struct{}),
-	}
-	if o.Witness {
-		g.log = g.log.With("witness", true)
-	}
 	layer, err := openLayer(d.Bus, &o)
 	if err != nil {
 		return nil, fmt.Errorf("shardgroup: opening the bus channel: %w", err)
 	}
-	g.inflight.queue = g.queue
+	g := newGroup(d, o, seed)
 	rd := replica.Deps{Store: d.Store, Layer: layer, Logger: g.log, LeaseClock: d.LeaseClock}
 	if o.Witness {
-		g.witness = &witness{fail: g.fail, newest: o.Newest, growth: newLogGrowth()}
-		rd.FSM, rd.Retain = g.witness, g.witness.retain
+		rd.FSM, rd.Retain = g.witness.state, g.witness.state.retain
 	} else {
-		machines := fsm.Options{Table: d.Table, Stats: d.Stats, Events: d.Events,
-			Databases: d.Databases, Compact: d.Compact, Memory: d.Memory,
-			Scripts: g.scriptBegins, Clock: stopwatch()}
-		g.member = newMember(g.proposer, g.inflight, machines, g.fail)
-		g.member.requeue, g.member.resubmit, g.member.newest = g.requeue, g.resubmit, o.Newest
-		g.member.panics.log, g.member.applying = g.log, d.Applying
-		g.member.makeRoom = g.makeRoomToCompact
-		rd.FSM, rd.ForWitness, rd.MakeRoom = g.member, g.markerForWitness, g.makeRoom
+		rd.FSM, rd.MakeRoom = g.member, g.space.makeSpace
+		rd.ForWitness = g.truncation.markerForWitness
 	}
 	g.replica, err = replica.Start(rd, replica.Options{
 		ID: o.ServerID, NodeTimeout: o.NodeTimeout, Witness: o.Witness,
@@ -205,17 +149,57 @@ func Open(d Deps, o Options) (*Group, error) {
 	g.wg.Go(g.commitEntries)
 	g.wg.Go(g.expire)
 	if o.Witness {
-		g.wg.Go(g.watchLog)
+		g.wg.Go(g.witness.watchLog)
 	} else {
 		g.member.replica.Store(g.replica)
-		g.wg.Go(g.watchHold)
+		g.wg.Go((&holdWatcher{&g.base, g.copies, g.transfers}).watchHold)
 		g.wg.Go(g.watchCatchingUp)
 		g.wg.Go(g.watchLag)
-		g.wg.Go(g.watchClocks)
+		g.wg.Go(g.timekeeper.watchClocks)
 	}
-	g.wg.Go(g.watchDisk)
-	g.wg.Go(g.compactForSpace)
+	g.wg.Go(g.space.watchDisk)
+	g.wg.Go(g.space.compactForSpace)
 	return g, nil
+}
+
+// newGroup connects the parts of a member. It starts nothing.
+func newGroup(d Deps, o Options, seed [32]byte) *Group {
+	g := &Group{dep: d, clock: newClock(o.Clock), arrivals: arrivals{turn: make(chan struct{}, 1)}}
+	g.base = base{opt: o, log: d.Logger.With("group", short(o.ID)), bus: d.Bus,
+		topology: d.Topology, stop: make(chan struct{})}
+	b, id, countLong := &g.base, binary.LittleEndian.Uint64(seed[:8]), d.CountLong
+	if countLong == nil {
+		countLong = func(int) {}
+	}
+	g.timekeeper = &timekeeper{base: b, clock: g.clock}
+	g.space = &diskSpace{base: b, free: d.Room, store: d.Store}
+	g.copies = &copies{base: b}
+	g.truncation = &truncation{base: b, syncLog: d.Store.SyncLog}
+	g.syncs = &syncs{base: b, syncLog: d.Store.SyncLog}
+	g.transfers = &transfers{base: b, mayWinWithSpace: g.space.mayWinWithSpace,
+		requests: make(chan transferRequest)}
+	g.committer = newCommitter(&proposer{base: b, id: id, clock: g.clock, nodes: d.Nodes,
+		probe: d.Probe, stateLock: make(stateLock, 1), rng: rand.New(rand.NewChaCha8(seed)),
+	}, g.timekeeper, g.space, &d)
+	g.scripts = &scripts{base: b, queue: g.committer.queue}
+	g.reader = &reader{base: b, proposer: id, clock: g.clock, do: g.Do, expireKept: g.expireKept,
+		busy: g.Busy, countLong: countLong}
+	g.preparer = &preparer{base: b, clock: g.clock, do: g.Do, countLong: countLong,
+		preparing: make(chan struct{}, 1)}
+	if o.Witness {
+		g.log = g.log.With("witness", true)
+		g.space.witness = &witness{fail: g.fail, newest: o.Newest, growth: newLogGrowth()}
+		g.witness = &witnessRole{base: b, state: g.space.witness, ownFull: g.space.ownFull,
+			copies: g.copies, transfers: g.transfers}
+		return g
+	}
+	g.member = newMember(id, g.inflight, fsm.Options{Table: d.Table, Stats: d.Stats,
+		Events: d.Events, Databases: d.Databases, Compact: d.Compact, Memory: d.Memory,
+		Scripts: g.scriptBegins, Clock: stopwatch()}, g.fail)
+	g.member.requeue, g.member.resubmit, g.member.newest = g.requeue, g.resubmit, o.Newest
+	g.member.panics.log, g.member.applying = g.log, d.Applying
+	g.member.makeSpace = g.space.makeSpaceToCompact
+	return g
 }
 
 // lastTerm is the newest term in which a leader of a group has reported itself to the metadata
@@ -230,12 +214,12 @@ func lastTerm(m *slotmap.Map, id slotmap.GroupID) uint64 {
 // Close stops the member. Requests that wait are answered: ErrNotRun where they had
 // not been handed to Raft, ErrIndeterminate otherwise.
 func (g *Group) Close() error {
-	finishAll(g.queue.close(), ErrClosed)
+	finishAll(g.committer.queue.close(), ErrClosed)
 	close(g.stop)
 	g.syncs.close()
 	g.EndScripts()
 	g.unhandle()
-	g.copying.close()
+	g.copies.sources.close()
 	err := g.replica.Shutdown()
 	g.wg.Wait()
 	if g.member != nil {
@@ -246,19 +230,6 @@ func (g *Group) Close() error {
 		err = cerr
 	}
 	return err
-}
-
-// untilStop returns a context that ends when the group is closed, or by cancel.
-func (g *Group) untilStop() (ctx context.Context, cancel context.CancelFunc) {
-	ctx, cancel = context.WithCancel(context.Background())
-	g.wg.Go(func() {
-		defer cancel()
-		select {
-		case <-g.stop:
-		case <-ctx.Done():
-		}
-	})
-	return ctx, cancel
 }
 
 // fail reports a fault after which this member must not go on.
@@ -280,17 +251,10 @@ func (g *Group) ID() slotmap.GroupID { return g.opt.ID }
 func (g *Group) Generation() uint64 { return g.opt.Generation }
 
 // Proposer is the number by which this member recognizes its own entries, until it is closed.
-func (g *Group) Proposer() uint64 { return g.proposer }
+func (g *Group) Proposer() uint64 { return g.committer.id }
 
 // Witness reports whether this member holds no data.
 func (g *Group) Witness() bool { return g.opt.Witness }
-
-// Leading reports whether this member leads the group and has applied an entry of its
-// own term, so that its state holds everything acknowledged before.
-func (g *Group) Leading() bool {
-	_, ok := g.leadingTerm()
-	return ok
-}
 
 // NoteGeneration makes Leading false if a map has a later generation of the group. It does not
 // block, whereas it may take long until the node gets to closing the member.
@@ -306,27 +270,10 @@ func (g *Group) NoteGeneration(m *slotmap.Map) {
 	g.superseded.Store(group.Generation > g.opt.Generation)
 }
 
-// leadingTerm is the term in which this node leads, if it does.
-func (g *Group) leadingTerm() (term uint64, ok bool) {
-	if g.member == nil || g.superseded.Load() {
-		return 0, false
-	}
-	term, ok = g.replica.LeadingTerm()
-	return term, ok && g.member.termSeen.Load() == term
-}
-
 // Leader is the node this member takes for its group's leader, "" if it knows none.
 func (g *Group) Leader() slotmap.NodeID {
 	id, _ := g.replica.Leader()
 	return slotmap.NodeOf(id)
-}
-
-// Machine is the current state, nil on a witness. Restoring a snapshot replaces it.
-func (g *Group) Machine() *fsm.Machine {
-	if g.member == nil {
-		return nil
-	}
-	return g.member.machine.Load()
 }
 
 // SetActiveExpire sets whether this member, while it leads, has keys deleted when they expire, as
@@ -355,7 +302,7 @@ func short(id slotmap.GroupID) string {
 // It stands still in an idle group.
 func (g *Group) LastChange() uint64 {
 	if g.Witness() {
-		return g.witness.changed.Load()
+		return g.witness.state.changed.Load()
 	}
 	return g.member.changed.Load()
 }

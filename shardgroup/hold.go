@@ -37,8 +37,8 @@ var ErrHoldOver = errors.New("this member was held, and can go on")
 var errNobodyApplied = errors.New("no member that answers has a state from after the entry")
 
 // Held returns the entry before which this member is held, 0 if it is not.
-func (g *Group) Held() uint64 {
-	e, _ := g.replica.Held()
+func (b *base) Held() uint64 {
+	e, _ := b.replica.Held()
 	return e.Index
 }
 
@@ -59,67 +59,74 @@ func (p progress) hasState(index uint64) bool {
 	return p.Applied >= index && !p.Held && !p.Witness
 }
 
-func (g *Group) serveProgress(context.Context, bus.Identity, []byte) ([]byte, error) {
-	return json.Marshal(progress{Applied: g.replica.AppliedIndex(), Held: g.Held() != 0,
-		Witness: g.witness != nil, Bytes: g.replica.SnapshotBytes()})
+func (b *base) serveProgress(context.Context, bus.Identity, []byte) ([]byte, error) {
+	return json.Marshal(progress{Applied: b.replica.AppliedIndex(), Held: b.Held() != 0,
+		Witness: b.opt.Witness, Bytes: b.replica.SnapshotBytes()})
 }
 
 // askProgress returns another member's progress, zero if it does not answer.
-func (g *Group) askProgress(ctx context.Context, id string) (p progress) {
+func (b *base) askProgress(ctx context.Context, id string) (p progress) {
 	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
 	defer cancel()
-	body, err := g.call(ctx, id, progressMethod, []byte("{}"))
+	body, err := b.call(ctx, id, progressMethod, []byte("{}"))
 	if err != nil || json.Unmarshal(body, &p) != nil {
 		return progress{}
 	}
 	return p
 }
 
+// holdWatcher reports a data member's hold, and tries to end it.
+type holdWatcher struct {
+	*base
+	copies    *copies
+	transfers *transfers
+}
+
 // watchHold waits until this member is held, and then tries to end the hold.
-func (g *Group) watchHold() {
+func (h *holdWatcher) watchHold() {
 	select {
-	case <-g.replica.HoldBegun():
-	case <-g.stop:
+	case <-h.replica.HoldBegun():
+	case <-h.stop:
 		return
 	}
-	ctx, cancel := g.untilStop()
+	ctx, cancel := h.untilStop()
 	defer cancel()
 	var alarmed time.Time
 	for {
-		e, held := g.replica.Held()
+		e, held := h.replica.Held()
 		if !held {
 			return // the leader has sent a snapshot
 		}
-		err := g.endHold(ctx, e)
+		err := h.endHold(ctx, e)
 		if err == nil {
-			g.replica.Fail(ErrHoldOver)
+			h.replica.Fail(ErrHoldOver)
 			return
 		}
 		if time.Since(alarmed) > holdAlarm {
 			alarmed = time.Now()
-			g.log.Error("THIS MEMBER IS HELD BEFORE AN ENTRY AT WHICH ITS PROCESS DIED AGAIN AND "+
+			h.log.Error("THIS MEMBER IS HELD BEFORE AN ENTRY AT WHICH ITS PROCESS DIED AGAIN AND "+
 				"AGAIN: "+HoldAdvice, "entry", e.Index, "term", e.Term, "error", err)
 		}
-		if !g.pause(ctx, holdInterval) {
+		if !h.pause(ctx, holdInterval) {
 			return
 		}
 	}
 }
 
 // endHold makes one attempt to get past an entry. After nil the member is to be reopened.
-func (g *Group) endHold(ctx context.Context, e replica.Entry) error {
-	m := g.dep.Topology.Map()
-	if slices.Contains(SkippedEntries(m.Group(g.opt.ID), g.opt.Generation), e) {
+func (h *holdWatcher) endHold(ctx context.Context, e replica.Entry) error {
+	m := h.topology.Map()
+	if slices.Contains(SkippedEntries(m.Group(h.opt.ID), h.opt.Generation), e) {
 		return nil // it was opened with an older map
 	}
-	for _, id := range without(g.dataMembers(), g.opt.ServerID) {
-		if !g.askProgress(ctx, id).hasState(e.Index) {
+	for _, id := range without(h.dataMembers(), h.opt.ServerID) {
+		if !h.askProgress(ctx, id).hasState(e.Index) {
 			continue
 		}
-		if g.replica.IsLeader() { // that member can serve clients, and this one cannot
-			_ = g.transfer(ctx, causeAnyone, []string{id})
+		if h.replica.IsLeader() { // that member can serve clients, and this one cannot
+			_ = h.transfers.transfer(ctx, causeAnyone, []string{id})
 		}
-		return g.copyState(ctx, id, e.Index)
+		return h.copies.copyState(ctx, id, e.Index)
 	}
 	return errNobodyApplied
 }

@@ -1,7 +1,6 @@
 package shardgroup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -10,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -22,7 +20,7 @@ import (
 // (waits.go), makes the gates follow the map (gates.go), moves slots (migrate.go), evicts keys
 // (evict.go), changes the members (members.go), reports itself to the metadata group, looks at the
 // disks (space.go) and compares states (compare.go). A witness that is elected hands over instead
-// (witness_leader.go).
+// (witness_role.go).
 
 const (
 	// dutyInterval is about how often a leader does its duties if no event wakes it.
@@ -62,7 +60,7 @@ func (g *Group) lead() {
 // leadTerm does the duties of one term and returns the leadership change that ended it.
 func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 	if g.witness != nil {
-		return g.leadAsWitness(term)
+		return g.witness.leadAsWitness(term)
 	}
 	g.log.Info("leading", "term", term)
 	r := &leaderTerm{g: g, term: term}
@@ -72,7 +70,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 	defer g.departures.end()
 	defer r.wg.Wait()
 	defer cancel()
-	g.beginClock()
+	g.timekeeper.beginClock()
 	if err := g.proposeNewTerm(ctx, term); err != nil {
 		g.log.Info("the first entry of the term failed", "term", term, "error", err)
 	}
@@ -83,7 +81,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 		timer.Reset(wait)
 	}
 	for {
-		changed := g.dep.Topology.Changed()
+		changed := g.topology.Changed()
 		select {
 		case <-g.stop:
 			return replica.LeaderChange{}
@@ -91,7 +89,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 			g.log.Info("no longer leading", "term", term)
 			g.dep.Events.Replaced() // this member may learn of the next leader's writes late, or never
 			return c
-		case t := <-g.transfers:
+		case t := <-g.transfers.requests:
 			t.done <- g.replica.TransferAfter(t.ctx, t.to.id, t.to.due)
 		case <-changed:
 			r.duties(ctx)
@@ -104,14 +102,6 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 			dutiesIn(r.next())
 		}
 	}
-}
-
-// proposeNewTerm puts the first entry of the term into the log; until it is applied
-// nothing is served. It is repeated by the duties where it fails.
-func (g *Group) proposeNewTerm(ctx context.Context, term uint64) error {
-	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
-	defer cancel()
-	return g.replica.Propose(fsm.EncodeNewTerm(g.header(fsm.KindNewTerm, g.seq.Add(1)))).Wait(ctx)
 }
 
 // leaderTerm is the state of one term's duties. Calls to the metadata group run in the background,
@@ -164,10 +154,10 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	g := r.g
 	r.unfinished = false
 	r.watchStall()
-	g.checkClock()
+	g.timekeeper.checkClock()
 	r.warnIfAhead()
 	if _, held := g.replica.Held(); held {
-		m := g.dep.Topology.Map()
+		m := g.topology.Map()
 		r.members(ctx, m) // a change of the members may let the group go on
 		r.report(ctx, m)
 		return
@@ -178,7 +168,7 @@ func (r *leaderTerm) duties(ctx context.Context) {
 		}
 		return
 	}
-	m := g.dep.Topology.Map()
+	m := g.topology.Map()
 	r.tick(ctx, m)
 	r.advanceSafe(ctx)
 	r.endLostWaits()
@@ -189,7 +179,7 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	r.evict(ctx)
 	r.members(ctx, m)
 	r.report(ctx, m)
-	r.space(ctx, r.want(m).Data)
+	r.transferIfFull(ctx, r.want(m).Data)
 	r.compareStates(ctx, m)
 }
 
@@ -218,9 +208,9 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 		return // any tick would delete the expired key
 	}
 	idle := !due && r.idle(m)
-	readsLag := g.clock.readLag(machine.Now()) >= dutyInterval && !g.noRoom(0)
+	readsLag := g.clock.readLag(machine.Now()) >= dutyInterval && !g.lacksSpace(0)
 	safe := max(r.safe.index.Load(), machine.SafeIndex())
-	if !due && !idle && !readsLag && safe < g.nextSafe(machine.SafeIndex()) {
+	if !due && !idle && !readsLag && safe < g.truncation.nextSafe(machine.SafeIndex()) {
 		return
 	}
 	now := g.now()
@@ -238,6 +228,13 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 func (g *Group) hasExpired() bool {
 	at, ok := g.Machine().NextExpiry()
 	return ok && at < g.now()
+}
+
+// expireKept lets the keys expire for which the leader loop proposes no tick: see SetActiveExpire.
+func (g *Group) expireKept(ctx context.Context) {
+	if g.keepExpired.Load() {
+		g.proposeTicks(ctx, g.Machine().SafeIndex(), 1)
+	}
 }
 
 // keepsExpired reports whether no tick may delete anything now.
@@ -266,37 +263,6 @@ func (r *leaderTerm) proposeExtraTicks(ctx context.Context, safe uint64, ticked 
 		}
 	}
 	r.tickedBytes = machine.Bytes()
-}
-
-// proposeTicks proposes n ticks in a row and waits for them. It proposes none if a script is
-// running. applied reports whether all were applied here.
-func (g *Group) proposeTicks(ctx context.Context, safe uint64, n int) (proposed, applied bool) {
-	if !g.stateLock.lockWithin(stateLockTime) {
-		return false, false
-	}
-	defer g.stateLock.unlock()
-	ticks := make([][]byte, n)
-	for i := range ticks {
-		ticks[i] = fsm.EncodeTick(g.header(fsm.KindTick, g.seq.Add(1)), fsm.TickBody{SafeIndex: safe})
-	}
-	return true, g.proposeAndWait(ctx, "tick", ticks...) == nil // a later tick makes up for a failure
-}
-
-// proposeAndWait proposes entries of the leader's own and returns when they are applied here.
-func (g *Group) proposeAndWait(ctx context.Context, what string, entries ...[]byte) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
-	defer cancel()
-	proposals := make([]*replica.Proposal, len(entries))
-	for i, data := range entries {
-		proposals[i] = g.replica.Propose(data)
-	}
-	for _, p := range proposals {
-		err = cmp.Or(p.Wait(ctx), err)
-	}
-	if err != nil {
-		g.log.Info("an entry of the leader failed", "entry", what, "error", err)
-	}
-	return err
 }
 
 // report tells the metadata group who leads, until the map says so. A leader that is no member any
@@ -347,7 +313,7 @@ func (r *leaderTerm) send(ctx context.Context, changes ...slotmap.Change) {
 	defer cancel()
 	for _, c := range changes {
 		c = c.MadeBy(r.g.opt.ID, r.g.opt.Generation)
-		now, err := r.g.dep.Topology.Change(ctx, c)
+		now, err := r.g.topology.Change(ctx, c)
 		switch {
 		case err == nil && c.Kind == slotmap.KindReportLeader:
 			r.answered.Store(now.Version)

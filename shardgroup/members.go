@@ -77,9 +77,9 @@ func (r *leaderTerm) startHandOver(ctx context.Context, w plan.Wanted, s plan.St
 		case s.Kind == plan.Detour:
 			r.detour(ctx)
 		case w.HasMoved(self):
-			_ = g.transfer(ctx, causeMoved, w.Candidates()) // a later round tries again
+			_ = g.transfers.transfer(ctx, causeMoved, w.Candidates()) // a later round tries again
 		default:
-			_ = g.transfer(ctx, causeLeaving, w.Data)
+			_ = g.transfers.transfer(ctx, causeLeaving, w.Data)
 		}
 	})
 }
@@ -189,7 +189,7 @@ func (r *leaderTerm) detour(ctx context.Context) {
 	if began.Sub(r.lastDetour) < g.opt.NodeTimeout {
 		return
 	}
-	err := g.transfer(ctx, causeAnyone, g.replica.Configuration().VoterIDs())
+	err := g.transfers.transfer(ctx, causeAnyone, g.replica.Configuration().VoterIDs())
 	if !errors.Is(err, errNoSuccessor) {
 		r.lastDetour = began
 		g.log.Info("this node has left its group, and hears no member: tried another voter",

@@ -231,15 +231,15 @@ func (a *arrival) run(ctx context.Context) {
 	a.g.log.Info("slots are coming", "migration", a.id)
 	a.g.at(StepSeen)
 	a.resumePace()
-	if mig := a.g.dep.Topology.Map().Migration(a.id); mig != nil && mig.Queue {
+	if mig := a.g.topology.Map().Migration(a.id); mig != nil && mig.Queue {
 		select {
 		case <-time.After(queuePause):
 		case <-ctx.Done():
 		}
 	}
 	for ctx.Err() == nil {
-		changed := a.g.dep.Topology.Changed()
-		m := a.g.dep.Topology.Map()
+		changed := a.g.topology.Changed()
+		m := a.g.topology.Map()
 		mig := m.Migration(a.id)
 		if mig == nil || !mig.Phase.Active() {
 			return
@@ -422,7 +422,7 @@ func (g *Group) awaitGC(ctx context.Context) {
 // are waiting for those slots, and each piece of this migration would prolong their wait.
 func (a *arrival) giveWay(ctx context.Context) {
 	changing := func() bool {
-		return otherHandoverActive(a.g.dep.Topology.Map(), a.g.opt.ID, a.g.Machine(), a.id)
+		return otherHandoverActive(a.g.topology.Map(), a.g.opt.ID, a.g.Machine(), a.id)
 	}
 	for began := time.Now(); time.Since(began) < giveWayLimit && changing(); {
 		select {
@@ -493,7 +493,7 @@ func (a *arrival) ask(
 		a.g.at(StepAsk)
 		began := time.Now()
 		body, err := a.g.transferKeys(ctx, func(ctx context.Context) ([]byte, error) {
-			return a.g.dep.Bus.Fetch(ctx, leader.ServerID(), method, r.encode(), migrateTimeout)
+			return a.g.bus.Fetch(ctx, leader.ServerID(), method, r.encode(), migrateTimeout)
 		})
 		if err != nil {
 			return nil, fmt.Errorf("asking the source for keys: %w", err)
@@ -566,7 +566,7 @@ func (a *arrival) copyAnew(
 }
 
 func (a *arrival) piece(ctx context.Context, answer *exportAnswer) error {
-	if a.g.noRoom(len(answer.keys)) {
+	if a.g.lacksSpace(len(answer.keys)) {
 		return ErrNoSpace
 	}
 	if !a.g.Machine().HasRoom(int64(len(answer.keys))) {
@@ -633,7 +633,7 @@ func (a *arrival) fail(ctx context.Context, why string) error {
 func (a *arrival) change(ctx context.Context, c slotmap.Change) error {
 	ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
 	defer cancel()
-	_, err := a.g.dep.Topology.Change(ctx, c.MadeBy(a.g.opt.ID, a.g.opt.Generation))
+	_, err := a.g.topology.Change(ctx, c.MadeBy(a.g.opt.ID, a.g.opt.Generation))
 	return err
 }
 
@@ -648,22 +648,6 @@ func (a *arrival) stage(ctx context.Context, c *fsm.StageChange) error {
 	}
 	c.Migration = a.id
 	return a.g.proposeStage(ctx, c)
-}
-
-func (g *Group) proposeStage(ctx context.Context, c *fsm.StageChange) error {
-	if !g.stateLock.lockWithin(g.opt.RequestTimeout) {
-		return errScriptsRun
-	}
-	defer g.stateLock.unlock()
-	before, after := stageSteps(c.Step)
-	g.at(before)
-	if err := ctx.Err(); err != nil {
-		return err // the term has ended, and this member may lead in another one by now
-	}
-	data := fsm.EncodeStage(g.header(fsm.KindStage, g.seq.Add(1)), c)
-	err := g.proposeAndWait(ctx, "stage", data)
-	g.at(after)
-	return err
 }
 
 // HasCompleteStage reports whether the machine has a complete stage: all keys of slots that the

@@ -55,7 +55,7 @@ type pace struct {
 // resumePace begins with small pieces if an earlier leader has staged some, and no client waits for
 // the rest. The link may be narrow, and only a first piece is dropped for being slow.
 func (a *arrival) resumePace() {
-	mig := a.g.dep.Topology.Map().Migration(a.id)
+	mig := a.g.topology.Map().Migration(a.id)
 	stage, _ := a.g.stage(a.id)
 	if stage.Next > 1 && mig != nil && mig.Phase == slotmap.MigrationCopying {
 		a.pace.narrowBytes = minPieceBytes

@@ -201,8 +201,8 @@ func (g *Group) awaitDeparture(ctx context.Context, id string) *slotmap.Migratio
 	ctx, cancel := context.WithTimeout(ctx, exportWait)
 	defer cancel()
 	for {
-		changed := g.dep.Topology.Changed()
-		switch mig := g.dep.Topology.Map().Migration(id); {
+		changed := g.topology.Changed()
+		switch mig := g.topology.Map().Migration(id); {
 		case mig != nil && !mig.Phase.Active():
 			return nil
 		case mig != nil && mig.Phase != slotmap.MigrationQueued:
@@ -265,10 +265,10 @@ func (ds *departures) get(
 	if d != nil && d.copying != instead && d.machine == machine && !d.export.Broken() {
 		return d, nil
 	}
-	if awaitsAcquire(g.dep.Topology.Map(), g.opt.ID, machine, mig.Slots) {
+	if awaitsAcquire(g.topology.Map(), g.opt.ID, machine, mig.Slots) {
 		return nil, errNotYetOurs
 	}
-	if HasMissedSteps(g.dep.Topology.Map(), g.opt.ID, g.Machine()) {
+	if HasMissedSteps(g.topology.Map(), g.opt.ID, g.Machine()) {
 		return nil, ErrMissedSteps
 	}
 	if d != nil {

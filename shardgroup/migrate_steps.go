@@ -58,13 +58,6 @@ type MigrationProbe interface {
 	Transfer(ctx context.Context, send func(context.Context) ([]byte, error)) ([]byte, error)
 }
 
-// at tells the probe of a step; "" is none.
-func (g *Group) at(s MigrationStep) {
-	if g.dep.Probe != nil && s != "" {
-		g.dep.Probe.At(s)
-	}
-}
-
 // transferKeys sends a request of a migration.
 func (g *Group) transferKeys(
 	ctx context.Context, send func(context.Context) ([]byte, error),

@@ -26,44 +26,6 @@ func without(servers []string, id string) []string {
 	return slices.DeleteFunc(slices.Clone(servers), func(other string) bool { return other == id })
 }
 
-// awaitOthers waits until the others are a majority that has the log, so that their group takes
-// writes without this member. It does not wait for nodes that do not answer.
-func (g *Group) awaitOthers(ctx context.Context) {
-	for {
-		enough, waits := g.others(ctx)
-		if enough || !waits || !g.pause(ctx, catchUpPoll) {
-			return
-		}
-	}
-}
-
-// others reports whether the other voters that have the log are a majority, and if not, whether
-// one that is behind answers.
-func (g *Group) others(ctx context.Context) (enough, waits bool) {
-	g.replica.FeedWitnesses()
-	voters, have := g.replica.Configuration().Voters(), 0
-	states := g.peersNow()
-	var behind []string
-	for _, p := range g.replica.Progress() {
-		switch s := states[p.ID]; {
-		case !p.Voter:
-		case s.Within(inFlightEntries):
-			have++
-		default:
-			behind = append(behind, p.ID)
-		}
-	}
-	if 2*have > voters {
-		return true, false
-	}
-	for _, id := range behind {
-		if g.askReady(ctx, id).answers {
-			return false, true
-		}
-	}
-	return false, false
-}
-
 // AwaitMembers waits until the other data members have loaded and applied their state, since this
 // member is about to be away for as long as that takes. It does not wait for members whose nodes do
 // not answer. It reports whether it had to wait.
@@ -78,7 +40,7 @@ func (g *Group) AwaitMembers(ctx context.Context) (waited bool) {
 // askCatchesUp reports whether a member answers, and is not ready. A node that is marked as failed
 // gets little time: while this member waits, one that was ready may begin its own restart.
 func (g *Group) askCatchesUp(ctx context.Context, id string) bool {
-	if n := g.dep.Topology.Map().ByServerID(id); n != nil && n.Failed {
+	if n := g.topology.Map().ByServerID(id); n != nil && n.Failed {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, failedNodeTimeout)
 		defer cancel()
@@ -97,22 +59,22 @@ type readiness struct {
 func (r readiness) catchesUp() bool { return r.answers && !r.ready }
 
 // askReady asks whether a member is ready to lead, which only a voter can be.
-func (g *Group) askReady(ctx context.Context, id string) readiness {
-	r := g.askApplied(ctx, id, unlessReplaying)
-	server, _ := g.replica.Configuration().Find(id)
+func (b *base) askReady(ctx context.Context, id string) readiness {
+	r := b.askApplied(ctx, id, unlessReplaying)
+	server, _ := b.replica.Configuration().Find(id)
 	r.ready = r.ready && server.Voter
 	return r
 }
 
 // askApplied asks a member how much it has applied. body is for serveApplied.
-func (g *Group) askApplied(ctx context.Context, id, body string) readiness {
-	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
+func (b *base) askApplied(ctx context.Context, id, body string) readiness {
+	ctx, cancel := context.WithTimeout(ctx, b.opt.NodeTimeout/2)
 	defer cancel()
-	due := g.replica.LastIndex()
-	if g.peersNow()[id].RecentlyCaughtUp {
-		due = g.replica.Matched(id) // the rest is on its way
+	due := b.replica.LastIndex()
+	if b.peersNow()[id].RecentlyCaughtUp {
+		due = b.replica.Matched(id) // the rest is on its way
 	}
-	applied, err := g.appliedBy(ctx, id, body)
+	applied, err := b.appliedBy(ctx, id, body)
 	if err == nil {
 		return readiness{answers: true, ready: applied+plan.CaughtUpEntries >= due, applied: applied}
 	}
@@ -122,22 +84,9 @@ func (g *Group) askApplied(ctx context.Context, id, body string) readiness {
 	return readiness{answers: unopened || replays, replays: replays}
 }
 
-// pause waits; false means that ctx or the group ended first.
-func (g *Group) pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-	case <-g.stop:
-	}
-	return false
-}
-
 // dataMembers lists the data members of Raft's configuration.
-func (g *Group) dataMembers() (ids []string) {
-	for _, s := range g.replica.Configuration().Servers {
+func (b *base) dataMembers() (ids []string) {
+	for _, s := range b.replica.Configuration().Servers {
 		if !slotmap.IsWitnessID(s.ID) {
 			ids = append(ids, s.ID)
 		}
@@ -147,9 +96,20 @@ func (g *Group) dataMembers() (ids []string) {
 
 // peersNow returns the state of the other members, for callers that do not need plan.Peer.Dead:
 // that is always false.
-func (g *Group) peersNow() map[string]plan.Peer { return g.peerStates(nil) }
+func (b *base) peersNow() map[string]plan.Peer { return b.peerStates(nil) }
 
-func (g *Group) peerStates(since map[string]time.Time) map[string]plan.Peer {
-	last := g.replica.LastIndex()
-	return plan.Peers(g.replica.Progress(), last, since, time.Now(), g.opt.NodeTimeout)
+func (b *base) peerStates(since map[string]time.Time) map[string]plan.Peer {
+	last := b.replica.LastIndex()
+	return plan.Peers(b.replica.Progress(), last, since, time.Now(), b.opt.NodeTimeout)
+}
+
+// appliedBy calls serveApplied on another member.
+func (b *base) appliedBy(ctx context.Context, id, body string) (uint64, error) {
+	return decodeIndex(b.call(ctx, id, "applied", []byte(body)))
+}
+
+// isDataMember reports whether a caller is a data member of this group.
+func (b *base) isDataMember(from bus.Identity) bool {
+	w, ok := plan.Want(b.topology.Map(), b.opt.ID)
+	return ok && slices.Contains(w.Data, from.ServerID())
 }

@@ -208,8 +208,8 @@ func TestQueueLosesNothing(t *testing.T) {
 func TestExpireAfterPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 5 * time.Second
-		g := &Group{queue: &queue{}, inflight: &inflight{}, waits: make(chan struct{}, 1),
-			stop: make(chan struct{})}
+		g := &committer{queue: &queue{}, inflight: &inflight{}, waits: make(chan struct{}, 1),
+			proposer: &proposer{base: &base{stop: make(chan struct{})}}}
 		g.opt.RequestTimeout = limit
 		g.wg.Go(g.expire)
 		for _, pause := range []time.Duration{0, time.Millisecond, limit / expiryChecks,

@@ -30,57 +30,66 @@ const (
 	slowerTime   = 100 * time.Millisecond
 )
 
+// preparer is a member's part in that, as the leader or at its request.
+type preparer struct {
+	*base
+	clock     *clock
+	do        func(*fsm.Request) error // committer.Do
+	countLong func(more int)           // see Deps.CountLong; never nil
+	preparing chan struct{}            // held while a long write is prepared; capacity 1
+}
+
 // TakesLong reports whether a write is one that Prepare is for.
-func (g *Group) TakesLong(op *fsm.Op) bool {
-	return g.Leading() && g.Machine().TakesLong(op, g.clock.trusted())
+func (p *preparer) TakesLong(op *fsm.Op) bool {
+	return p.Leading() && p.Machine().TakesLong(op, p.clock.trusted())
 }
 
 // Prepare does most of a write's work on all data members. One write at a time is prepared. If its
 // keys are written to meanwhile, Prepare calls reserve, once, which is to keep further writes to
 // them from the group, and begins again.
-func (g *Group) Prepare(ctx context.Context, op *fsm.Op, reserve func()) {
+func (p *preparer) Prepare(ctx context.Context, op *fsm.Op, reserve func()) {
 	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
 	defer cancel()
 	select {
-	case g.preparing <- struct{}{}:
-		defer func() { <-g.preparing }()
+	case p.preparing <- struct{}{}:
+		defer func() { <-p.preparing }()
 	case <-ctx.Done():
 		return
-	case <-g.stop:
+	case <-p.stop:
 		return
 	}
-	if g.prepareEverywhere(ctx, op) {
+	if p.prepareEverywhere(ctx, op) {
 		return
 	}
 	reserve()
 	for range prepareRetries {
-		if ctx.Err() != nil || g.awaitQueued() != nil || g.prepareEverywhere(ctx, op) {
+		if ctx.Err() != nil || p.awaitQueued() != nil || p.prepareEverywhere(ctx, op) {
 			return
 		}
 	}
 }
 
 // awaitQueued returns when the writes that the group has been given so far are applied.
-func (g *Group) awaitQueued() error { return g.Do(&fsm.Request{W: &resp.Writer{}}) }
+func (p *preparer) awaitQueued() error { return p.do(&fsm.Request{W: &resp.Writer{}}) }
 
 // prepareEverywhere has all data members compute the value once. It returns false if the keys have
 // changed meanwhile, so that the value is stale.
-func (g *Group) prepareEverywhere(ctx context.Context, op *fsm.Op) (done bool) {
-	w, ok := plan.Want(g.dep.Topology.Map(), g.opt.ID)
+func (p *preparer) prepareEverywhere(ctx context.Context, op *fsm.Op) (done bool) {
+	w, ok := plan.Want(p.topology.Map(), p.opt.ID)
 	if !ok {
 		return true
 	}
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
-	machine, began := g.Machine(), time.Now()
+	machine, began := p.Machine(), time.Now()
 	request := append(binary.BigEndian.AppendUint64(nil, machine.Applied()), fsm.EncodeWrite(op)...)
 	var others sync.WaitGroup
 	for _, id := range w.Data {
-		if id != g.opt.ServerID {
-			others.Go(func() { _, _ = g.call(asking, id, prepareMethod, request) }) // may fail
+		if id != p.opt.ServerID {
+			others.Go(func() { _, _ = p.call(asking, id, prepareMethod, request) }) // may fail
 		}
 	}
-	current := g.prepare(machine, op)
+	current := p.prepare(machine, op)
 	late := time.AfterFunc(slowerFactor*time.Since(began)+slowerTime, cancel)
 	others.Wait()
 	late.Stop()
@@ -88,10 +97,10 @@ func (g *Group) prepareEverywhere(ctx context.Context, op *fsm.Op) (done bool) {
 }
 
 // prepare makes a value on this member, and forgets it if no entry comes.
-func (g *Group) prepare(machine *fsm.Machine, op *fsm.Op) (current func() bool) {
-	g.countLong(1)
-	defer g.countLong(-1)
-	forget, current := machine.Prepare(op, g.clock.trusted())
+func (p *preparer) prepare(machine *fsm.Machine, op *fsm.Op) (current func() bool) {
+	p.countLong(1)
+	defer p.countLong(-1)
+	forget, current := machine.Prepare(op, p.clock.trusted())
 	if forget != nil {
 		time.AfterFunc(prepareTimeout, forget)
 	}
@@ -100,25 +109,27 @@ func (g *Group) prepare(machine *fsm.Machine, op *fsm.Op) (current func() bool) 
 
 // servePrepare computes a value at the leader's request. The body has the leader's applied index,
 // which this member waits for, and then the write.
-func (g *Group) servePrepare(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
-	if g.member == nil || !g.isDataMember(from) || len(body) < 8 {
+func (p *preparer) servePrepare(
+	ctx context.Context, from bus.Identity, body []byte,
+) ([]byte, error) {
+	if p.member == nil || !p.isDataMember(from) || len(body) < 8 {
 		return nil, ErrNotOwned
 	}
-	if !g.member.waitApplied(binary.BigEndian.Uint64(body), ctx.Done()) {
+	if !p.member.waitApplied(binary.BigEndian.Uint64(body), ctx.Done()) {
 		return nil, ctx.Err()
 	}
 	select { // one at a time, or they would pile up on a member that is slower than the leader
-	case g.preparing <- struct{}{}:
-		defer func() { <-g.preparing }()
+	case p.preparing <- struct{}{}:
+		defer func() { <-p.preparing }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-g.stop:
+	case <-p.stop:
 		return nil, ErrClosed
 	}
-	machine := g.Machine()
+	machine := p.Machine()
 	op, err := machine.DecodeWrite(body[8:])
 	if err == nil {
-		g.prepare(machine, op)
+		p.prepare(machine, op)
 	}
 	return nil, err
 }

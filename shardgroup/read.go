@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync/atomic"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/processors"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -45,30 +47,48 @@ const (
 // paused in between cannot return stale data. A round may come before the read or after it. In
 // proved it comes before, so that a long read is not wasted.
 
+// reader answers reads, on the leader and on a replica (read_replica.go).
+type reader struct {
+	*base
+	proposer   uint64 // see Group.Proposer
+	clock      *clock
+	do         func(*fsm.Request) error // committer.Do
+	expireKept func(context.Context)    // Group.expireKept
+	busy       func() bool              // scripts.Busy
+	countLong  func(more int)           // see Deps.CountLong; never nil
+
+	processors  [fsm.Lengths]processors.Long
+	readIndexes readIndexes
+
+	hasCaughtUp   atomic.Bool   // see HasCaughtUp
+	caughtUpAfter atomic.Uint64 // Replica.Silences when it last caught up: see MissesWrites
+	dueIndex      atomic.Uint64 // what its leader had applied a while ago: see Lags
+}
+
 // proved calls look, which reads the state, once or twice. It returns nil if the last call saw
 // every write that was acknowledged before proved began. look returns false if its result needs no
 // proof.
-func (g *Group) proved(ctx context.Context, look func() bool) error {
-	term, ok := g.leadingTerm()
+func (r *reader) proved(ctx context.Context, look func() bool) error {
+	term, ok := r.leadingTerm()
 	if !ok {
 		return ErrNotLeading
 	}
-	if !g.caughtUp(ctx) {
+	if !r.caughtUp(ctx) {
 		return ErrNoQuorum
 	}
-	if g.opt.Reads() == ReadLease && (!look() || g.LeaseValid(term)) {
+	if r.opt.Reads() == ReadLease && (!look() || r.LeaseValid(term)) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.opt.RequestTimeout)
 	defer cancel()
 	// This proof comes first: a majority has followed this leader since the call began, and it had
 	// applied all that earlier leaders acknowledged. Its state goes back only if it is deposed and
 	// drops the machine to load a snapshot.
-	machine := g.Machine()
-	if err := g.replica.Confirm(ctx); err != nil || !g.Leading() {
+	machine := r.Machine()
+	if err := r.replica.Confirm(ctx); err != nil || !r.Leading() {
 		return ErrNoQuorum
 	}
-	if look() && g.Machine() != machine {
+	if look() && r.Machine() != machine {
 		return ErrNoQuorum
 	}
 	return nil
@@ -78,30 +98,30 @@ func (g *Group) proved(ctx context.Context, look func() bool) error {
 // since a client may have read that entry's writes on a replica. Usually there is no wait: a commit
 // is announced with the next entry, which is made after the previous one is applied. But a stalled
 // disk can delay the applying.
-func (g *Group) caughtUp(ctx context.Context) bool {
-	index := g.replica.UnappliedCommit()
+func (r *reader) caughtUp(ctx context.Context) bool {
+	index := r.replica.UnappliedCommit()
 	if index == 0 {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.opt.RequestTimeout)
 	defer cancel()
-	return g.member.waitApplied(index, ctx.Done())
+	return r.member.waitApplied(index, ctx.Done())
 }
 
 // Read runs one read-only command on the leader and appends its reply to w.
-func (g *Group) Read(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
-	return g.readBy(ctx, op, w, g.view(ctx))
+func (r *reader) Read(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
+	return r.readBy(ctx, op, w, r.view(ctx))
 }
 
 // view returns the function that runs a read. A long read that meets an expired key must not run
 // with an entry (readByTick), where it would hold up all writes. It runs again behind an empty
 // entry, at the group's time, by which no key is uncertain.
-func (g *Group) view(ctx context.Context) func(op *fsm.Op, w *resp.Writer) fsm.ViewResult {
-	p := &readProcessors{g: g, ctx: ctx}
+func (r *reader) view(ctx context.Context) func(op *fsm.Op, w *resp.Writer) fsm.ViewResult {
+	p := &readProcessors{r: r, ctx: ctx}
 	return func(op *fsm.Op, w *resp.Writer) fsm.ViewResult {
-		result := g.Machine().ViewOn(p, op, w, g.clock.trusted())
-		if result == fsm.NeedTick && p.long && g.Do(&fsm.Request{W: w.Fresh()}) == nil {
-			result = g.Machine().ViewOn(p, op, w, g.Machine().Now())
+		result := r.Machine().ViewOn(p, op, w, r.clock.trusted())
+		if result == fsm.NeedTick && p.long && r.do(&fsm.Request{W: w.Fresh()}) == nil {
+			result = r.Machine().ViewOn(p, op, w, r.Machine().Now())
 		}
 		return result
 	}
@@ -110,17 +130,17 @@ func (g *Group) view(ctx context.Context) func(op *fsm.Op, w *resp.Writer) fsm.V
 // readProcessors limits how many reads run at once. A read stops waiting for a processor when ctx
 // has ended, or while a script has been running for too long.
 type readProcessors struct {
-	g    *Group
+	r    *reader
 	ctx  context.Context
 	long bool // the read has turned out to be long
 }
 
 // Take implements fsm.Processors.
 func (p *readProcessors) Take(n fsm.Length) bool {
-	ok := p.g.reads[n].Take(p.ctx, p.g.Busy)
+	ok := p.r.processors[n].Take(p.ctx, p.r.busy)
 	if ok && n == fsm.LongRead {
 		p.long = true
-		p.g.countLong(1)
+		p.r.countLong(1)
 	}
 	return ok
 }
@@ -128,24 +148,18 @@ func (p *readProcessors) Take(n fsm.Length) bool {
 // Free implements fsm.Processors.
 func (p *readProcessors) Free(n fsm.Length) {
 	if n == fsm.LongRead {
-		p.g.countLong(-1)
+		p.r.countLong(-1)
 	}
-	p.g.reads[n].Free()
-}
-
-func (g *Group) countLong(more int) {
-	if g.dep.CountLong != nil {
-		g.dep.CountLong(more)
-	}
+	p.r.processors[n].Free()
 }
 
 // readBy is Read with the function that runs the command as a parameter.
-func (g *Group) readBy(
+func (r *reader) readBy(
 	ctx context.Context, op *fsm.Op, w *resp.Writer,
 	view func(*fsm.Op, *resp.Writer) fsm.ViewResult,
 ) error {
 	start, seen := w.Len(), fsm.Served
-	err := g.proved(ctx, func() bool {
+	err := r.proved(ctx, func() bool {
 		w.Truncate(start)
 		seen = view(op, w)
 		return seen == fsm.Served
@@ -159,7 +173,7 @@ func (g *Group) readBy(
 	case seen == fsm.Busy:
 		return ErrBusy
 	case seen == fsm.NeedTick:
-		return g.readByTick(ctx, op, w)
+		return r.readByTick(ctx, op, w)
 	}
 	return nil
 }
@@ -167,13 +181,13 @@ func (g *Group) readBy(
 // Peek runs one read-only command on the present state, at the time now (ms since 1970), if this
 // node leads and the command is quick. The caller may send the answer only if Proved reports true
 // afterwards for the same term. False: nothing was written.
-func (g *Group) Peek(op *fsm.Op, w *resp.Writer, now int64) (term uint64, ok bool) {
-	term, ok = g.leadingTerm()
-	if !ok || g.replica.UnappliedCommit() != 0 {
+func (r *reader) Peek(op *fsm.Op, w *resp.Writer, now int64) (term uint64, ok bool) {
+	term, ok = r.leadingTerm()
+	if !ok || r.replica.UnappliedCommit() != 0 {
 		return 0, false
 	}
 	start := w.Len()
-	if g.member.machine.Load().QuickView(op, w, g.clock.correct(now)) != fsm.Served {
+	if r.member.machine.Load().QuickView(op, w, r.clock.correct(now)) != fsm.Served {
 		w.Truncate(start)
 		return 0, false
 	}
@@ -182,50 +196,47 @@ func (g *Group) Peek(op *fsm.Op, w *resp.Writer, now int64) (term uint64, ok boo
 
 // Ticket returns a number that stands for the reads that have arrived by now, and the Proposer
 // of this member, for which alone it is valid.
-func (g *Group) Ticket() (ticket, member uint64) { return g.replica.Ticket(), g.Proposer() }
+func (r *reader) Ticket() (ticket, member uint64) { return r.replica.Ticket(), r.proposer }
 
 // Proved reports whether what the reads of a ticket have seen in a term may be sent.
-func (g *Group) Proved(term, ticket uint64) bool {
-	return g.opt.Reads() == ReadLease && g.LeaseValid(term) ||
-		g.replica.Confirmed(term, ticket) && g.leadsIn(term)
+func (r *reader) Proved(term, ticket uint64) bool {
+	return r.opt.Reads() == ReadLease && r.LeaseValid(term) ||
+		r.replica.Confirmed(term, ticket) && r.leadsIn(term)
 }
 
 // RequestProof calls then once, as a rule when Proved has become true. then must not block.
-func (g *Group) RequestProof(term, ticket uint64, then func()) {
-	g.replica.RequestRound(term, ticket, then)
+func (r *reader) RequestProof(term, ticket uint64, then func()) {
+	r.replica.RequestRound(term, ticket, then)
 }
 
 // AwaitProof waits until Proved is true, and reports whether it is.
-func (g *Group) AwaitProof(ctx context.Context, term, ticket uint64) bool {
-	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
+func (r *reader) AwaitProof(ctx context.Context, term, ticket uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, r.opt.RequestTimeout)
 	defer cancel()
-	return g.replica.AwaitRound(ctx, term, ticket) == nil && g.leadsIn(term)
+	return r.replica.AwaitRound(ctx, term, ticket) == nil && r.leadsIn(term)
 }
 
 // LeaseValid reports whether this node leads in the term and its lease is good: then what it has
 // read since it began to lead in that term was, at that time, all that had been acknowledged.
-func (g *Group) LeaseValid(term uint64) bool { return g.replica.LeaseValid() && g.leadsIn(term) }
+func (r *reader) LeaseValid(term uint64) bool { return r.replica.LeaseValid() && r.leadsIn(term) }
 
-func (g *Group) leadsIn(term uint64) bool {
-	now, ok := g.leadingTerm()
+func (r *reader) leadsIn(term uint64) bool {
+	now, ok := r.leadingTerm()
 	return ok && now == term
 }
 
 // readByTick serves a read that met an expired key: the read runs with the next entry, whose time
 // lets the key expire on every member alike.
-func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
-	if g.keepExpired.Load() { // the leader's duties propose no tick for the key
-		g.proposeTicks(ctx, g.Machine().SafeIndex(), 1)
-	}
+func (r *reader) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
+	r.expireKept(ctx)
 	// The applier may still look at the request after Do has given up, when the connection has
 	// reused its buffers. So the request gets its own writer and arguments. The commands of a
 	// transaction are copies already.
 	scratch, own := w.Fresh(), *op
 	own.Args = fsm.CloneArgs(op.Args)
 	refused := false
-	r := &fsm.Request{Ops: []fsm.Op{own}, W: scratch,
-		Refuse: func(*resp.Writer, *fsm.Op) { refused = true }}
-	err := g.Do(r)
+	err := r.do(&fsm.Request{Ops: []fsm.Op{own}, W: scratch,
+		Refuse: func(*resp.Writer, *fsm.Op) { refused = true }})
 	switch {
 	case errors.Is(err, ErrIndeterminate):
 		return ErrNoQuorum // it was only a read
@@ -240,29 +251,29 @@ func (g *Group) readByTick(ctx context.Context, op *fsm.Op, w *resp.Writer) erro
 }
 
 // Watch notes the state of a key for WATCH, as linearizable as Read.
-func (g *Group) Watch(
+func (r *reader) Watch(
 	ctx context.Context, database uint32, key []byte,
 ) (note fsm.Watch, err error) {
-	return g.watch(ctx, key, func(m *fsm.Machine) fsm.Watch {
-		return m.WatchKey(database, key, g.clock.trusted())
+	return r.watch(ctx, key, func(m *fsm.Machine) fsm.Watch {
+		return m.WatchKey(database, key, r.clock.trusted())
 	})
 }
 
 // WatchWhole is Watch for a caller who must not miss any change: see fsm.Machine.WatchWhole.
-func (g *Group) WatchWhole(
+func (r *reader) WatchWhole(
 	ctx context.Context, database uint32, key []byte,
 ) (note fsm.Watch, err error) {
-	return g.watch(ctx, key, func(m *fsm.Machine) fsm.Watch {
-		return m.WatchWhole(database, key, g.clock.trusted())
+	return r.watch(ctx, key, func(m *fsm.Machine) fsm.Watch {
+		return m.WatchWhole(database, key, r.clock.trusted())
 	})
 }
 
-func (g *Group) watch(
+func (r *reader) watch(
 	ctx context.Context, key []byte, look func(*fsm.Machine) fsm.Watch,
 ) (note fsm.Watch, err error) {
 	served := false
-	err = g.proved(ctx, func() bool {
-		machine := g.member.machine.Load()
+	err = r.proved(ctx, func() bool {
+		machine := r.member.machine.Load()
 		gate, _ := machine.Gate(slotmap.KeySlot(key))
 		served = gate != fsm.GateNone
 		note = look(machine)
@@ -276,12 +287,12 @@ func (g *Group) watch(
 
 // WriteData writes this member's data as an RDB file: all that was acknowledged before the call, as
 // of one moment.
-func (g *Group) WriteData(ctx context.Context, w io.Writer) error {
-	index, err := g.awaitAcknowledged(ctx, 0)
+func (r *reader) WriteData(ctx context.Context, w io.Writer) error {
+	index, err := r.awaitAcknowledged(ctx, 0)
 	if err != nil {
 		return err
 	}
-	machine := g.Machine()
+	machine := r.Machine()
 	if machine.Applied() < index { // a snapshot is about to be loaded
 		return ErrNotOwned
 	}

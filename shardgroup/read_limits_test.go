@@ -32,7 +32,7 @@ func TestReadsAreLimited(t *testing.T) {
 				synctest.Wait()
 				return done
 			}
-			reads, most := &l.reads[length], max(runtime.GOMAXPROCS(0), 2)
+			reads, most := &l.processors[length], max(runtime.GOMAXPROCS(0), 2)
 			for range most {
 				reads.Take(t.Context(), nil)
 			}

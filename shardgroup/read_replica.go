@@ -8,6 +8,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 )
 
@@ -20,50 +21,50 @@ import (
 
 // ReadReplica runs one read-only command on a member that need not lead. index covers all that was
 // acknowledged before the read had come; 0: the leader is asked, and its answer returned.
-func (g *Group) ReadReplica(
+func (r *reader) ReadReplica(
 	ctx context.Context, op *fsm.Op, w *resp.Writer, index uint64,
 ) (uint64, error) {
-	index, err := g.awaitAcknowledged(ctx, index)
+	index, err := r.awaitAcknowledged(ctx, index)
 	if err != nil {
 		return 0, err
 	}
-	return index, g.ReadStale(ctx, op, w)
+	return index, r.ReadStale(ctx, op, w)
 }
 
 // CatchUp returns when this member has applied all that was acknowledged before the call.
-func (g *Group) CatchUp(ctx context.Context) error {
-	_, err := g.awaitAcknowledged(ctx, 0)
+func (r *reader) CatchUp(ctx context.Context) error {
+	_, err := r.awaitAcknowledged(ctx, 0)
 	return err
 }
 
 // HasCaughtUp reports whether this member has applied all that was acknowledged before it was
 // opened. Its own log cannot tell what it has missed.
-func (g *Group) HasCaughtUp() bool { return g.hasCaughtUp.Load() || g.Leading() }
+func (r *reader) HasCaughtUp() bool { return r.hasCaughtUp.Load() || r.Leading() }
 
 // MissesWrites reports whether this member has yet to catch up after an election time in which it
 // heard no leader. Lag alone does not count: a busy replica always lacks the latest writes.
-func (g *Group) MissesWrites() bool {
-	return g.caughtUpAfter.Load() != g.replica.Silences() && !g.Leading()
+func (r *reader) MissesWrites() bool {
+	return r.caughtUpAfter.Load() != r.replica.Silences() && !r.Leading()
 }
 
 // watchCatchingUp keeps HasCaughtUp and MissesWrites up to date while a data member is open.
-func (g *Group) watchCatchingUp() {
-	ctx, cancel := g.untilStop()
+func (r *reader) watchCatchingUp() {
+	ctx, cancel := r.untilStop()
 	defer cancel()
 	for {
-		silences := g.replica.Silences() // read first: the index may not cover a later one
+		silences := r.replica.Silences() // read first: the index may not cover a later one
 		// The first try may come before Raft knows the leader that was heard.
-		for wait := time.Millisecond; !g.reachLeadersIndex(ctx); wait = min(2*wait, dutyInterval) {
-			if !g.pause(ctx, wait) {
+		for wait := time.Millisecond; !r.reachLeadersIndex(ctx); wait = min(2*wait, dutyInterval) {
+			if !r.pause(ctx, wait) {
 				return
 			}
 		}
-		trySignal(g.clock.ask) // this member may be new, or have been paused
-		g.caughtUpAfter.Store(silences)
-		g.hasCaughtUp.Store(true)
+		trySignal(r.clock.ask) // this member may be new, or have been paused
+		r.caughtUpAfter.Store(silences)
+		r.hasCaughtUp.Store(true)
 		select {
-		case <-g.replica.SilenceEnded():
-		case <-g.stop:
+		case <-r.replica.SilenceEnded():
+		case <-r.stop:
 			return
 		}
 	}
@@ -73,21 +74,21 @@ func (g *Group) watchCatchingUp() {
 const lagInterval = 3 * time.Second
 
 // Lags reports whether this member lacks what its leader had applied one or two lagIntervals ago.
-func (g *Group) Lags() bool { return g.replica.AppliedIndex() < g.dueIndex.Load() && !g.Leading() }
+func (r *reader) Lags() bool { return r.replica.AppliedIndex() < r.dueIndex.Load() && !r.Leading() }
 
 // watchLag keeps Lags up to date while a data member is open.
-func (g *Group) watchLag() {
-	ctx, cancel := g.untilStop()
+func (r *reader) watchLag() {
+	ctx, cancel := r.untilStop()
 	defer cancel()
 	var latest uint64
-	for g.pause(ctx, replica.UntilAligned(lagInterval)) {
-		g.dueIndex.Store(latest)
-		leader, _ := g.replica.Leader()
-		if leader == "" || leader == g.opt.ServerID {
+	for r.pause(ctx, replica.UntilAligned(lagInterval)) {
+		r.dueIndex.Store(latest)
+		leader, _ := r.replica.Leader()
+		if leader == "" || leader == r.opt.ServerID {
 			continue
 		}
 		asking, cancel := context.WithTimeout(ctx, lagInterval/2)
-		if applied, err := g.appliedBy(asking, leader, ""); err == nil {
+		if applied, err := r.appliedBy(asking, leader, ""); err == nil {
 			latest = applied
 		}
 		cancel()
@@ -96,43 +97,38 @@ func (g *Group) watchLag() {
 
 // reachLeadersIndex waits until this member has applied all that was acknowledged before the call.
 // It returns false if no leader answers, or the member stops.
-func (g *Group) reachLeadersIndex(ctx context.Context) bool {
-	index, err := g.askLeadersIndex(ctx)
-	return err == nil && g.member.waitApplied(index, g.stop)
+func (r *reader) reachLeadersIndex(ctx context.Context) bool {
+	index, err := r.askLeadersIndex(ctx)
+	return err == nil && r.member.waitApplied(index, r.stop)
 }
 
 // awaitAcknowledged waits until this member has applied index, and returns it. If index is 0 it
 // asks the leader for a read index first.
-func (g *Group) awaitAcknowledged(ctx context.Context, index uint64) (uint64, error) {
-	if !g.HasState() {
+func (r *reader) awaitAcknowledged(ctx context.Context, index uint64) (uint64, error) {
+	if !r.HasState() {
 		return 0, ErrNotOwned
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.opt.RequestTimeout)
 	defer cancel()
 	if index == 0 {
 		var err error
-		if index, err = g.askReadIndex(ctx); err != nil {
+		if index, err = r.askReadIndex(ctx); err != nil {
 			return 0, err
 		}
 	}
-	if !g.member.waitApplied(index, ctx.Done()) {
+	if !r.member.waitApplied(index, ctx.Done()) {
 		return 0, ErrNoQuorum
 	}
 	return index, nil
 }
 
-// HasState reports whether this member has a state that may be shown.
-func (g *Group) HasState() bool {
-	return g.member != nil && !g.member.broken.Load() && !g.member.dropped.Load()
-}
-
 // ReadStale runs one read-only command on what this member has.
-func (g *Group) ReadStale(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
-	if !g.HasState() {
+func (r *reader) ReadStale(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
+	if !r.HasState() {
 		return ErrNotOwned
 	}
-	p := &readProcessors{g: g, ctx: ctx}
-	switch g.viewReplica(w, func(m *fsm.Machine, now int64) fsm.ViewResult {
+	p := &readProcessors{r: r, ctx: ctx}
+	switch r.viewReplica(w, func(m *fsm.Machine, now int64) fsm.ViewResult {
 		return m.ViewOn(p, op, w, now)
 	}) {
 	case fsm.NotOwned:
@@ -145,12 +141,12 @@ func (g *Group) ReadStale(ctx context.Context, op *fsm.Op, w *resp.Writer) error
 
 // PeekReplica runs a quick read-only command on what this member has, if it has applied index,
 // for a caller that must not block. False: nothing was written.
-func (g *Group) PeekReplica(op *fsm.Op, w *resp.Writer, index uint64) bool {
-	if !g.HasState() {
+func (r *reader) PeekReplica(op *fsm.Op, w *resp.Writer, index uint64) bool {
+	if !r.HasState() {
 		return false
 	}
 	start := w.Len()
-	if g.viewReplica(w, func(m *fsm.Machine, now int64) fsm.ViewResult {
+	if r.viewReplica(w, func(m *fsm.Machine, now int64) fsm.ViewResult {
 		if m.Applied() < index {
 			return fsm.Busy
 		}
@@ -164,14 +160,14 @@ func (g *Group) PeekReplica(op *fsm.Op, w *resp.Writer, index uint64) bool {
 
 // viewReplica runs view at the trusted time. If that meets an expired key, it runs view again at
 // the time of the last applied entry: only the leader lets keys expire.
-func (g *Group) viewReplica(
+func (r *reader) viewReplica(
 	w *resp.Writer, view func(m *fsm.Machine, now int64) fsm.ViewResult,
 ) fsm.ViewResult {
-	machine, start := g.member.machine.Load(), w.Len()
+	machine, start := r.member.machine.Load(), w.Len()
 	if machine.Applied() == 0 { // a snapshot is about to be loaded
 		return fsm.NotOwned
 	}
-	res := view(machine, g.clock.trusted())
+	res := view(machine, r.clock.trusted())
 	if res == fsm.NeedTick {
 		w.Truncate(start)
 		res = view(machine, machine.Now())
@@ -195,17 +191,17 @@ type readIndex struct {
 }
 
 // askReadIndex returns an index that covers everything acknowledged before the call.
-func (g *Group) askReadIndex(ctx context.Context) (uint64, error) {
-	if g.Leading() {
-		return g.readIndex(ctx)
+func (r *reader) askReadIndex(ctx context.Context) (uint64, error) {
+	if r.Leading() {
+		return r.readIndex(ctx)
 	}
-	q := g.readIndexes.join()
+	q := r.readIndexes.join()
 	select {
 	case <-q.turn:
-		g.readIndexes.sent()
-		q.index, q.err = g.askLeadersIndex(context.WithoutCancel(ctx))
+		r.readIndexes.sent()
+		q.index, q.err = r.askLeadersIndex(context.WithoutCancel(ctx))
 		close(q.answered)
-		g.readIndexes.goOn()
+		r.readIndexes.goOn()
 	case <-q.answered:
 	case <-ctx.Done():
 		return 0, ErrNoQuorum
@@ -245,19 +241,19 @@ func (r *readIndexes) goOn() {
 
 // askLeadersIndex asks the leader. Who leads is looked up again when no answer has come within a
 // node time-out: the machine may be gone, and the group have a new leader.
-func (g *Group) askLeadersIndex(ctx context.Context) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, g.opt.RequestTimeout)
+func (r *reader) askLeadersIndex(ctx context.Context) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.opt.RequestTimeout)
 	defer cancel()
 	for {
-		if g.Leading() {
-			return g.readIndex(ctx)
+		if r.Leading() {
+			return r.readIndex(ctx)
 		}
-		leader, _ := g.replica.Leader()
-		if leader == "" || leader == g.opt.ServerID { // elected, but not ready to lead
+		leader, _ := r.replica.Leader()
+		if leader == "" || leader == r.opt.ServerID { // elected, but not ready to lead
 			return 0, ErrNoQuorum
 		}
-		attempt, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout)
-		body, err := g.call(attempt, leader, readIndexMethod, nil)
+		attempt, cancel := context.WithTimeout(ctx, r.opt.NodeTimeout)
+		body, err := r.call(attempt, leader, readIndexMethod, nil)
 		late := attempt.Err() != nil && ctx.Err() == nil
 		cancel()
 		switch {
@@ -271,10 +267,21 @@ func (g *Group) askLeadersIndex(ctx context.Context) (uint64, error) {
 
 // readIndex is the leader's answer to askReadIndex. The entry that is being applied counts: clients
 // may have read some of it here, and must not find less on a replica.
-func (g *Group) readIndex(ctx context.Context) (index uint64, err error) {
-	err = g.proved(ctx, func() bool {
-		index = g.member.machine.Load().VisibleIndex()
+func (r *reader) readIndex(ctx context.Context) (index uint64, err error) {
+	err = r.proved(ctx, func() bool {
+		index = r.member.machine.Load().VisibleIndex()
 		return true
 	})
 	return index, err
 }
+
+// serveReadIndex answers with eight bytes: an index that covers every acknowledged write.
+func (r *reader) serveReadIndex(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {
+	index, err := r.readIndex(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return binary.BigEndian.AppendUint64(nil, index), nil
+}
+
+const readIndexMethod = "readindex"

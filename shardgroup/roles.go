@@ -59,8 +59,8 @@ func (l *layer) Dial(serverID string, timeout time.Duration) (net.Conn, error) {
 }
 
 // method returns the name on the bus of one of this member's methods.
-func (g *Group) method(name string) string {
-	return methodOf(g.opt.ID, g.opt.Generation, name, g.opt.Witness)
+func (b *base) method(name string) string {
+	return methodOf(b.opt.ID, b.opt.Generation, name, b.opt.Witness)
 }
 
 // MethodOf is the name on the bus of a method that a group's data members have (handlers).
@@ -76,7 +76,7 @@ func methodOf(id slotmap.GroupID, generation uint64, name string, witness bool) 
 }
 
 // call calls a method of another member.
-func (g *Group) call(ctx context.Context, serverID, name string, body []byte) ([]byte, error) {
-	method := methodOf(g.opt.ID, g.opt.Generation, name, slotmap.IsWitnessID(serverID))
-	return g.dep.Bus.Call(ctx, slotmap.DataID(serverID), method, body)
+func (b *base) call(ctx context.Context, serverID, name string, body []byte) ([]byte, error) {
+	method := methodOf(b.opt.ID, b.opt.Generation, name, slotmap.IsWitnessID(serverID))
+	return b.bus.Call(ctx, slotmap.DataID(serverID), method, body)
 }

@@ -19,19 +19,19 @@ func (g *Group) handlers() map[string]bus.Handler {
 		"applied":       g.serveApplied,
 		"verify":        g.serveVerify,
 		"digest":        g.serveDigest,
-		fullMethod:      g.serveFull,
-		roomMethod:      g.serveRoom,
+		fullMethod:      g.space.serveFull,
+		freeSpaceMethod: g.space.serveFreeSpace,
 		"samples":       g.serveSamples,
 		"diverged":      g.serveDiverged,
 		progressMethod:  g.serveProgress,
-		"copy":          g.serveCopy,
+		"copy":          g.copies.serveCopy,
 
-		clockMethod:   g.serveClock,
-		durableMethod: g.serveDurable,
+		clockMethod:   g.timekeeper.serveClock,
+		durableMethod: g.truncation.serveDurable,
 		syncMethod:    g.serveSync,
 		exportMethod:  g.serveExport,
 		prepareMethod: g.servePrepare,
-		commitsMethod: g.serveCommits,
+		commitsMethod: g.transfers.serveCommits,
 
 		installsMethod: g.serveInstalls,
 	}
@@ -39,25 +39,14 @@ func (g *Group) handlers() map[string]bus.Handler {
 
 func (g *Group) handle() {
 	for name, h := range g.handlers() {
-		g.dep.Bus.Handle(g.method(name), h)
+		g.bus.Handle(g.method(name), h)
 	}
 }
 
 func (g *Group) unhandle() {
 	for name := range g.handlers() {
-		g.dep.Bus.Unhandle(g.method(name))
+		g.bus.Unhandle(g.method(name))
 	}
-}
-
-const readIndexMethod = "readindex"
-
-// serveReadIndex answers with eight bytes: an index that covers every acknowledged write.
-func (g *Group) serveReadIndex(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {
-	index, err := g.readIndex(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return binary.BigEndian.AppendUint64(nil, index), nil
 }
 
 // serveTransfer hands leadership to the node that asks.
@@ -101,11 +90,6 @@ func (g *Group) serveApplied(ctx context.Context, _ bus.Identity, body []byte) (
 	return binary.BigEndian.AppendUint64(nil, g.replica.AppliedIndex()), nil
 }
 
-// appliedBy calls serveApplied on another member.
-func (g *Group) appliedBy(ctx context.Context, id, body string) (uint64, error) {
-	return decodeIndex(g.call(ctx, id, "applied", []byte(body)))
-}
-
 // decodeIndex decodes the result of a call that answers with an index. It returns 0 with an error.
 func decodeIndex(answer []byte, err error) (uint64, error) {
 	if err != nil {
@@ -127,7 +111,7 @@ func (g *Group) Removed(ctx context.Context) bool { return g.askLeader(ctx) == "
 // been paused, and know neither that it is deposed nor that this member was added.
 func (g *Group) askLeader(ctx context.Context) string {
 	leader, _ := g.replica.Leader()
-	if m := g.dep.Topology.Map(); leader == "" && m.Group(g.opt.ID) != nil {
+	if m := g.topology.Map(); leader == "" && m.Group(g.opt.ID) != nil {
 		group := m.Group(g.opt.ID)
 		if n := m.Node(group.Leader); n != nil && group.Term >= g.replica.Last().Term {
 			leader = n.ServerID()

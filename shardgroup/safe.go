@@ -36,6 +36,13 @@ const (
 	durableTimeout = 10 * time.Second
 )
 
+// truncation finds out how much of its log a witness may do without.
+type truncation struct {
+	*base
+	syncLog  func() error              // see persistence.GroupStore
+	syncedAt atomic.Pointer[time.Time] // when durableIndex last synced the log
+}
+
 // safeIndex is what a leader knows of the safe index in its term.
 type safeIndex struct {
 	index    atomic.Uint64
@@ -51,11 +58,11 @@ func (r *leaderTerm) advanceSafe(ctx context.Context) {
 	if time.Since(s.askedAt) > durableTimeout {
 		s.asked = s.index.Load() // lower if a member has not answered
 	}
-	due := g.nextSafe(max(s.asked, g.Machine().SafeIndex()))
-	if g.replica.LastIndex() < due || !g.hasWitness() {
+	due := g.truncation.nextSafe(max(s.asked, g.Machine().SafeIndex()))
+	if g.replica.LastIndex() < due || !g.truncation.hasWitness() {
 		return
 	}
-	data, acknowledged := g.acknowledgedByAll()
+	data, acknowledged := g.truncation.acknowledgedByAll()
 	if acknowledged < due || !s.asking.start() {
 		return
 	}
@@ -63,15 +70,15 @@ func (r *leaderTerm) advanceSafe(ctx context.Context) {
 	g.wg.Go(func() { // the end of the term must not wait for a sync
 		defer s.asking.finish()
 		// Beyond what it has acknowledged, a member may have entries of another leader.
-		s.index.Store(max(s.index.Load(), min(acknowledged, g.durableOnAll(ctx, data))))
+		s.index.Store(max(s.index.Load(), min(acknowledged, g.truncation.durableOnAll(ctx, data))))
 	})
 }
 
 // nextSafe returns the next safe index that is worth a tick: tickLagEntries later, or just after a
 // large snapshot. A witness that was sent that snapshot must keep it until then, and a group that
 // is idle or refuses writes adds hardly any entries.
-func (g *Group) nextSafe(safe uint64) uint64 {
-	if end := g.replica.SnapshotIndex(); safe <= end && g.replica.SnapshotBytes() >= compactBytes {
+func (t *truncation) nextSafe(safe uint64) uint64 {
+	if end := t.replica.SnapshotIndex(); safe <= end && t.replica.SnapshotBytes() >= compactBytes {
 		return min(safe+tickLagEntries, end+1)
 	}
 	return safe + tickLagEntries
@@ -79,34 +86,34 @@ func (g *Group) nextSafe(safe uint64) uint64 {
 
 // hasWitness reports whether the map gives the group a witness, and the configuration has one. That
 // is added after the map's data members (plan.Next), so after a TAKEOVER they all count by then.
-func (g *Group) hasWitness() bool {
-	group := g.dep.Topology.Map().Group(g.opt.ID)
+func (t *truncation) hasWitness() bool {
+	group := t.topology.Map().Group(t.opt.ID)
 	isWitness := func(s replica.Server) bool { return slotmap.IsWitnessID(s.ID) }
 	return group != nil && group.Witness != "" &&
-		slices.ContainsFunc(g.replica.Configuration().Servers, isWitness)
+		slices.ContainsFunc(t.replica.Configuration().Servers, isWitness)
 }
 
 // acknowledgedByAll returns the other data members, and the last index that all have acknowledged.
-func (g *Group) acknowledgedByAll() (others []string, index uint64) {
-	index = g.replica.LastIndex() // read first: a member that is added later lies beyond it
-	for _, s := range g.replica.Configuration().Servers {
-		if s.ID != g.opt.ServerID && !slotmap.IsWitnessID(s.ID) {
-			others, index = append(others, s.ID), min(index, g.replica.Matched(s.ID))
+func (t *truncation) acknowledgedByAll() (others []string, index uint64) {
+	index = t.replica.LastIndex() // read first: a member that is added later lies beyond it
+	for _, s := range t.replica.Configuration().Servers {
+		if s.ID != t.opt.ServerID && !slotmap.IsWitnessID(s.ID) {
+			others, index = append(others, s.ID), min(index, t.replica.Matched(s.ID))
 		}
 	}
 	return others, index
 }
 
 // durableOnAll returns the lowest durableIndex of this member and the others, 0 if one is unknown.
-func (g *Group) durableOnAll(ctx context.Context, others []string) uint64 {
+func (t *truncation) durableOnAll(ctx context.Context, others []string) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, durableTimeout)
 	defer cancel()
 	answers := make([]uint64, len(others))
 	var wg sync.WaitGroup
 	for i, id := range others {
-		wg.Go(func() { answers[i] = g.askDurable(ctx, id) })
+		wg.Go(func() { answers[i] = t.askDurable(ctx, id) })
 	}
-	lowest := g.durableIndex(ctx)
+	lowest := t.durableIndex(ctx)
 	wg.Wait()
 	for _, index := range answers {
 		lowest = min(lowest, index)
@@ -115,29 +122,28 @@ func (g *Group) durableOnAll(ctx context.Context, others []string) uint64 {
 }
 
 // askDurable returns another member's durableIndex, 0 if it does not answer.
-func (g *Group) askDurable(ctx context.Context, id string) uint64 {
-	index, _ := decodeIndex(g.call(ctx, id, durableMethod, nil))
+func (t *truncation) askDurable(ctx context.Context, id string) uint64 {
+	index, _ := decodeIndex(t.call(ctx, id, durableMethod, nil))
 	return index
 }
 
 // serveDurable answers durableMethod.
-func (g *Group) serveDurable(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {
-	return binary.BigEndian.AppendUint64(nil, g.durableIndex(ctx)), nil
+func (t *truncation) serveDurable(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {
+	return binary.BigEndian.AppendUint64(nil, t.durableIndex(ctx)), nil
 }
 
 // durableIndex syncs this member's log if need be, and returns the index up to which it survives a
 // power failure; 0 if that is unknown.
-func (g *Group) durableIndex(ctx context.Context) uint64 {
-	syncLog := g.dep.Store.SyncLog
-	if syncLog == nil {
-		return g.replica.StoredIndex()
+func (t *truncation) durableIndex(ctx context.Context) uint64 {
+	if t.syncLog == nil {
+		return t.replica.StoredIndex()
 	}
-	if last := g.syncedAt.Load(); last != nil && !g.pause(ctx, syncPause-time.Since(*last)) {
+	if last := t.syncedAt.Load(); last != nil && !t.pause(ctx, syncPause-time.Since(*last)) {
 		return 0
 	}
-	now, index := time.Now(), g.replica.StoredIndex()
-	g.syncedAt.Store(&now)
-	if syncLog() != nil { // the store reports its failure to the node
+	now, index := time.Now(), t.replica.StoredIndex()
+	t.syncedAt.Store(&now)
+	if t.syncLog() != nil { // the store reports its failure to the node
 		return 0
 	}
 	return index

@@ -52,7 +52,7 @@ func TestVoterHasWhatIsSafe(t *testing.T) {
 func TestDurableIndexOfOthers(t *testing.T) {
 	inBubble(t, "a b", func(t *testing.T, g *trio) {
 		a, b := g.members[0], g.members[1]
-		durable := func() uint64 { return a.durableOnAll(t.Context(), []string{"b:1"}) }
+		durable := func() uint64 { return a.truncation.durableOnAll(t.Context(), []string{"b:1"}) }
 		g.until("the member counts", func() bool { return durable() == a.replica.LastIndex() })
 		b.unhandle()
 		if index := durable(); index != 0 {

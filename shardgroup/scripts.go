@@ -16,6 +16,9 @@ import (
 // When a script has run for longer than busy-reply-threshold they are answered BUSY, and so is
 // every request that comes before the script has ended or was killed.
 type scripts struct {
+	*base
+	queue *queue // whose requests are answered BUSY
+
 	mu      sync.Mutex                    // guards what follows
 	running map[*fsm.Evaluation]time.Time // since when
 	closed  bool
@@ -68,8 +71,7 @@ func (s stateLock) lockWithin(limit time.Duration) bool {
 func (s stateLock) unlock() { <-s }
 
 // scriptBegins is called by the machine when a script begins. The machine calls ended afterwards.
-func (g *Group) scriptBegins(e *fsm.Evaluation) (ended func()) {
-	s := &g.scripts
+func (s *scripts) scriptBegins(e *fsm.Evaluation) (ended func()) {
 	s.mu.Lock()
 	if s.running == nil {
 		s.running = make(map[*fsm.Evaluation]time.Time)
@@ -79,8 +81,8 @@ func (g *Group) scriptBegins(e *fsm.Evaluation) (ended func()) {
 		e.End()
 	}
 	s.mu.Unlock()
-	notBusy := g.tellBusyLater(e)
-	watch := time.AfterFunc(deposedInterval, func() { g.endIfDeposed(e) })
+	notBusy := s.tellBusyLater(e)
+	watch := time.AfterFunc(deposedInterval, func() { s.endIfDeposed(e) })
 	return func() {
 		watch.Stop()
 		s.mu.Lock()
@@ -91,8 +93,8 @@ func (g *Group) scriptBegins(e *fsm.Evaluation) (ended func()) {
 }
 
 // endIfDeposed ends scripts that may write when this member does not lead any more.
-func (g *Group) endIfDeposed(e *fsm.Evaluation) {
-	for e.Writes() && g.Leading() {
+func (s *scripts) endIfDeposed(e *fsm.Evaluation) {
+	for e.Writes() && s.Leading() {
 		select {
 		case <-e.Done():
 			return
@@ -106,8 +108,7 @@ func (g *Group) endIfDeposed(e *fsm.Evaluation) {
 
 // EndScripts ends all scripts, and those that are yet to begin: the member is about to be closed,
 // and the connection of a script without an end cannot be closed before.
-func (g *Group) EndScripts() {
-	s := &g.scripts
+func (s *scripts) EndScripts() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
@@ -117,45 +118,45 @@ func (g *Group) EndScripts() {
 }
 
 // busyAfter returns Options.BusyAfter; 0: the group never answers BUSY.
-func (g *Group) busyAfter() time.Duration {
-	if g.opt.BusyAfter == nil {
+func (o *Options) busyAfter() time.Duration {
+	if o.BusyAfter == nil {
 		return 0
 	}
-	return g.opt.BusyAfter()
+	return o.BusyAfter()
 }
 
 // tellBusyLater makes the group answer BUSY once the script has run for Options.BusyAfter, until
 // end is called.
-func (g *Group) tellBusyLater(e *fsm.Evaluation) (end func()) {
-	limit := g.busyAfter()
+func (s *scripts) tellBusyLater(e *fsm.Evaluation) (end func()) {
+	limit := s.opt.busyAfter()
 	if limit <= 0 {
 		return func() {}
 	}
 	told := make(chan struct{})
 	t := time.AfterFunc(limit, func() {
 		defer close(told)
-		g.log.Warn("a script has been running for too long; SCRIPT KILL ends it", "for", limit)
-		g.scripts.busy.Add(1)
+		s.log.Warn("a script has been running for too long; SCRIPT KILL ends it", "for", limit)
+		s.busy.Add(1)
 		e.TellBusy()
-		finishAll(g.queue.drain(), ErrBusy)
+		finishAll(s.queue.drain(), ErrBusy)
 	})
 	return func() {
 		if !t.Stop() {
 			<-told
-			g.scripts.busy.Add(-1)
+			s.busy.Add(-1)
 		}
 	}
 }
 
 // Busy reports whether a script has been running for so long that requests are answered BUSY.
-func (g *Group) Busy() bool { return g.scripts.busy.Load() > 0 }
+func (s *scripts) Busy() bool { return s.busy.Load() > 0 }
 
 // RunningScript returns the command whose script has been running for longest, and for how long;
 // nil: there is none.
-func (g *Group) RunningScript() (command [][]byte, since time.Duration) {
-	g.scripts.mu.Lock()
-	defer g.scripts.mu.Unlock()
-	for e, began := range g.scripts.running {
+func (s *scripts) RunningScript() (command [][]byte, since time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for e, began := range s.running {
 		if c := e.Command(); c != nil && time.Since(began) >= since {
 			command, since = c, time.Since(began)
 		}
@@ -166,10 +167,10 @@ func (g *Group) RunningScript() (command [][]byte, since time.Duration) {
 // KillScript ends the running scripts that take long, which then have done nothing, and reports
 // whether there was one. It waits to see which those are: client libraries send SCRIPT KILL to all
 // masters, and it must not hit the short scripts of the others.
-func (g *Group) KillScript() (killed bool) {
-	g.scripts.mu.Lock()
-	running := maps.Clone(g.scripts.running)
-	g.scripts.mu.Unlock()
+func (s *scripts) KillScript() (killed bool) {
+	s.mu.Lock()
+	running := maps.Clone(s.running)
+	s.mu.Unlock()
 	maps.DeleteFunc(running, func(e *fsm.Evaluation, _ time.Time) bool {
 		return e.Command() == nil // it only waits for another script
 	})
@@ -190,7 +191,7 @@ func (g *Group) KillScript() (killed bool) {
 // evaluate runs scripts among the requests of the next entry, whose header is h: as many as the
 // entry has room for, and as run within evaluationTime. It returns the requests in the order in
 // which the entry takes them, and those that are left for the next one.
-func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending) {
+func (c *committer) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending) {
 	var scripts, others []*pending
 	var requests []*fsm.Request
 	for _, p := range taken {
@@ -209,7 +210,7 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 		return others, nil
 	}
 	began := time.Now()
-	n := g.Machine().Evaluate(h, requests, func(bytes int) bool {
+	n := c.Machine().Evaluate(h, requests, func(bytes int) bool {
 		return bytes < maxEntryBytes && time.Since(began) < evaluationTime
 	})
 	if n == 0 { // see EndScripts and endIfDeposed
@@ -220,7 +221,7 @@ func (g *Group) evaluate(h fsm.Header, taken []*pending) (ready, left []*pending
 	for _, p := range taken { // the time spent on scripts does not count for RequestTimeout
 		p.since = now
 	}
-	if limit := g.busyAfter(); limit > 0 && now.Sub(began) >= limit {
+	if limit := c.opt.busyAfter(); limit > 0 && now.Sub(began) >= limit {
 		// Many clients may have sent the same endless script. Each would need its own SCRIPT KILL.
 		finishAll(scripts[n:], ErrBusy)
 		scripts = scripts[:n]
@@ -249,11 +250,11 @@ func evaluates(p *pending) bool { return p.req.Evaluates() }
 
 // requeue puts back requests whose scripts have to run again, because the state changed between
 // their evaluation and their entry.
-func (g *Group) requeue(stale []*pending) {
+func (c *committer) requeue(stale []*pending) {
 	for _, p := range stale {
 		p.req.Requeue()
 	}
-	if !g.queue.putBack(stale) {
+	if !c.queue.putBack(stale) {
 		finishAll(stale, ErrClosed)
 	}
 }

@@ -75,14 +75,14 @@ func (g *Group) moveWitness(ctx context.Context, m *slotmap.Map) {
 	ctx, cancel := context.WithTimeout(ctx, moveTimeouts*g.opt.NodeTimeout)
 	defer cancel()
 	group := m.Group(g.opt.ID)
-	to := g.dep.Topology.ReachableWitness(ctx, m, group)
-	now := g.dep.Topology.Map().Group(group.ID)
+	to := g.topology.ReachableWitness(ctx, m, group)
+	now := g.topology.Map().Group(group.ID)
 	if to == "" || now == nil || now.Witness != group.Witness {
 		return
 	}
 	g.log.Warn("the witness does not answer: moving it", "from", group.Witness, "to", to)
 	change := slotmap.SetWitness(group.ID, to).MadeBy(group.ID, g.opt.Generation)
-	if _, err := g.dep.Topology.Change(ctx, change); err != nil {
+	if _, err := g.topology.Change(ctx, change); err != nil {
 		g.log.Warn("the metadata group did not take a change", "change", change.Kind, "error", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -15,8 +16,8 @@ import (
 )
 
 // How a member fetches another member's snapshot outside of Raft. A held member does so to get past
-// an entry (hold.go), a witness to replace a long log (witness.go), and the origin of a TAKEOVER to
-// get what only a closed witness has.
+// an entry (hold.go), a witness to replace a long log (witness_role.go), and the origin of a
+// TAKEOVER to get what only a closed witness has.
 //
 // A SnapshotCopy fetches parts from a SnapshotSource. Each part is a call of its own:
 //
@@ -207,47 +208,54 @@ func (c *copySources) close() {
 	}
 }
 
+// copies is a member's part in copies of snapshots, as the source or the receiver.
+type copies struct {
+	*base
+	sources copySources
+	wait    atomic.Int64 // ns: see copyTimeout
+}
+
 // serveCopy answers with a part of this member's newest snapshot.
-func (g *Group) serveCopy(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
-	if g.member == nil || len(body) != 16 {
+func (cp *copies) serveCopy(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
+	if cp.member == nil || len(body) != 16 {
 		return nil, ErrNotOwned
 	}
 	index, offset := binary.BigEndian.Uint64(body), binary.BigEndian.Uint64(body[8:])
-	s := g.copying.take(from.ServerID())
-	defer g.copying.put(from.ServerID(), s)
+	s := cp.sources.take(from.ServerID())
+	defer cp.sources.put(from.ServerID(), s)
 	return s.Part(offset, func() ([]byte, io.ReadCloser, error) {
-		return g.replica.OpenSnapshot(index)
+		return cp.replica.OpenSnapshot(index)
 	})
 }
 
 // copyState stores another member's state as a snapshot of this one.
-func (g *Group) copyState(ctx context.Context, from string, index uint64) error {
-	g.log.Warn("taking over the state of another member", "from", from, "entry", index)
-	c, err := g.copyFrom(ctx, from, index)
+func (cp *copies) copyState(ctx context.Context, from string, index uint64) error {
+	cp.log.Warn("taking over the state of another member", "from", from, "entry", index)
+	c, err := cp.copyFrom(ctx, from, index)
 	if err != nil {
 		return err
 	}
-	if err := g.replica.StoreSnapshot(c.About, c); err != nil {
+	if err := cp.replica.StoreSnapshot(c.About, c); err != nil {
 		return fmt.Errorf("copying the state of %s: %w", from, err)
 	}
 	return nil
 }
 
 // copyFrom begins to read the snapshot of another member, which has to hold the entry at index.
-func (g *Group) copyFrom(ctx context.Context, from string, index uint64) (*SnapshotCopy, error) {
-	began, wait := time.Now(), max(copyTimeout, time.Duration(g.copyWait.Load()))
-	method := methodOf(g.opt.ID, g.opt.Generation, "copy", false) // only data members serve it
+func (cp *copies) copyFrom(ctx context.Context, from string, index uint64) (*SnapshotCopy, error) {
+	began, wait := time.Now(), max(copyTimeout, time.Duration(cp.wait.Load()))
+	method := methodOf(cp.opt.ID, cp.opt.Generation, "copy", false) // only data members serve it
 	c, err := CopySnapshot(func(offset uint64) ([]byte, error) {
 		timeout := copyTimeout
 		if offset == 0 {
 			timeout = wait
 		}
 		ask := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, index), offset)
-		return g.dep.Bus.Fetch(ctx, slotmap.DataID(from), method, ask, timeout)
+		return cp.bus.Fetch(ctx, slotmap.DataID(from), method, ask, timeout)
 	})
 	if err != nil {
 		if time.Since(began) >= wait {
-			g.copyWait.Store(int64(min(4*wait, maxCopyWait)))
+			cp.wait.Store(int64(min(4*wait, maxCopyWait)))
 		}
 		return nil, fmt.Errorf("copying the state of %s: %w", from, err)
 	}

@@ -78,13 +78,13 @@ func TestSnapshotSourceReportsAShortFile(t *testing.T) {
 func TestCopyThatEndsMidway(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l := g.leader()
-		if _, err := g.followers()[0].copyFrom(t.Context(), l.opt.ServerID, 1); err != nil {
+		if _, err := g.followers()[0].copies.copyFrom(t.Context(), l.opt.ServerID, 1); err != nil {
 			t.Fatal(err)
 		}
 		open := func() int {
-			l.copying.mu.Lock()
-			defer l.copying.mu.Unlock()
-			return len(l.copying.idle)
+			l.copies.sources.mu.Lock()
+			defer l.copies.sources.mu.Unlock()
+			return len(l.copies.sources.idle)
 		}
 		if open() != 1 {
 			t.Fatal("no snapshot is being copied: the test shows nothing")

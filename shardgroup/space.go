@@ -2,9 +2,9 @@ package shardgroup
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -60,6 +60,24 @@ const (
 	untimelyRetry = fullReport / 4
 )
 
+// diskSpace is what a member knows and does about full disks.
+type diskSpace struct {
+	*base
+	free    func() int64 // see Deps.Room
+	store   *persistence.GroupStore
+	witness *witness // nil on a data member
+
+	full  fullMembers
+	check diskCheck
+}
+
+// WaitsForSpace reports whether a write of this member is stalled on a full disk.
+func (g *Group) WaitsForSpace() bool { return g.space.waits() }
+
+// DiskIsFull reports whether this node's disk is full. While the log does not grow, false is
+// cached for idleDiskCheck.
+func (g *Group) DiskIsFull() bool { return g.space.isFull() }
+
 // fullMembers is what a leader knows of other members' disks.
 type fullMembers struct {
 	mu   sync.Mutex // guards told
@@ -94,13 +112,12 @@ func (f *fullMembers) now(at time.Time) map[string]bool {
 	return full
 }
 
-// WaitsForSpace reports whether a write of this member is stalled on a full disk.
-func (g *Group) WaitsForSpace() bool { return g.replica.Stalled() && g.ownFull(0) }
+func (d *diskSpace) waits() bool { return d.replica.Stalled() && d.ownFull(0) }
 
 // ownFull reports whether this node's disk would be full after bytes more.
-func (g *Group) ownFull(bytes int) bool { return g.dep.Room() < int64(bytes) }
+func (d *diskSpace) ownFull(bytes int) bool { return d.free() < int64(bytes) }
 
-// diskCheck caches the result of DiskIsFull.
+// diskCheck caches the result of isFull.
 type diskCheck struct {
 	mu   sync.Mutex // guards the rest
 	at   time.Time
@@ -108,47 +125,45 @@ type diskCheck struct {
 	full bool
 }
 
-// expire makes the next DiskIsFull look at the disk.
+// expire makes the next isFull look at the disk.
 func (l *diskCheck) expire() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.at = time.Time{}
 }
 
-// DiskIsFull reports whether this node's disk is full. While the log does not grow, false is
-// cached for idleDiskCheck.
-func (g *Group) DiskIsFull() bool {
-	l := &g.diskCheck
+func (d *diskSpace) isFull() bool {
+	l := &d.check
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if last := g.replica.LastIndex(); l.full || last != l.last || time.Since(l.at) > idleDiskCheck {
-		l.full, l.last, l.at = g.ownFull(0), last, time.Now()
+	if last := d.replica.LastIndex(); l.full || last != l.last || time.Since(l.at) > idleDiskCheck {
+		l.full, l.last, l.at = d.ownFull(0), last, time.Now()
 	}
 	return l.full
 }
 
-// noRoom reports whether writes have to be refused.
-func (g *Group) noRoom(bytes int) bool {
-	if g.ownFull(bytes) {
-		g.diskCheck.expire() // writes that are refused do not make the log grow
+// lacksSpace reports whether writes have to be refused.
+func (d *diskSpace) lacksSpace(bytes int) bool {
+	if d.ownFull(bytes) {
+		d.check.expire() // writes that are refused do not make the log grow
 		return true
 	}
-	full := g.full.now(time.Now())
+	full := d.full.now(time.Now())
 	if full == nil {
 		return false
 	}
-	c := g.replica.Configuration()
-	return lacksMajority(c, g.unableToStore(c, full))
+	c := d.replica.Configuration()
+	return lacksMajority(c, d.unableToStore(c, full))
 }
 
 // unableToStore tells which of the other servers are full or silent. The room on a silent one is of
 // no use: writes would go on until a full one has used up its reserve, and then reads end too.
 // That can take less than a node time-out, so a server counts as silent once requests to it fail.
-func (g *Group) unableToStore(c replica.Configuration, full map[string]bool) map[string]bool {
-	peers, unable := g.peersNow(), make(map[string]bool, len(c.Servers))
+func (d *diskSpace) unableToStore(c replica.Configuration, full map[string]bool) map[string]bool {
+	peers, unable := d.peersNow(), make(map[string]bool, len(c.Servers))
 	for _, s := range c.Servers {
 		p := peers[s.ID]
-		unable[s.ID] = s.ID != g.opt.ServerID && (full[s.ID] || !p.Alive || p.Unreachable)
+		unable[s.ID] = s.ID != d.opt.ServerID && (full[s.ID] || !p.Alive || p.Unreachable)
 	}
 	return unable
 }
@@ -165,21 +180,6 @@ func lacksMajority(c replica.Configuration, unable map[string]bool) bool {
 		}
 	}
 	return room <= voters/2
-}
-
-// refuseWrites finishes the requests that write if there is no room for them, and
-// returns the rest: reads that need an entry, to let keys expire.
-func (g *Group) refuseWrites(taken []*pending) []*pending {
-	if !g.noRoom(0) {
-		return taken
-	}
-	return slices.DeleteFunc(taken, func(p *pending) bool {
-		if !slices.ContainsFunc(p.req.Ops, func(op fsm.Op) bool { return op.Grows() }) {
-			return false
-		}
-		p.finish(ErrNoSpace)
-		return true
-	})
 }
 
 // logGrowth lets the applier wake watchDisk and compactForSpace. Their timers are not enough: a
@@ -211,35 +211,35 @@ func trySignal(c chan<- struct{}) {
 	}
 }
 
-func (g *Group) growth() *logGrowth {
-	if g.witness != nil {
-		return &g.witness.growth
+func (d *diskSpace) growth() *logGrowth {
+	if d.witness != nil {
+		return &d.witness.growth
 	}
-	return &g.member.growth
+	return &d.member.growth
 }
 
 // watchDisk reports to the leader, at least every fullReport, while this member's disk is full.
-func (g *Group) watchDisk() {
+func (d *diskSpace) watchDisk() {
 	t := time.NewTimer(fullReport)
 	defer t.Stop()
 	for full := false; ; {
 		select {
 		case <-t.C:
 			t.Reset(replica.UntilAligned(fullReport))
-		case <-g.growth().grown:
-		case <-g.stop:
+		case <-d.growth().grown:
+		case <-d.stop:
 			return
 		}
-		if now := g.DiskIsFull(); now != full {
+		if now := d.isFull(); now != full {
 			full = now
-			g.log.Warn("the disk's space has changed", "full", full)
+			d.log.Warn("the disk's space has changed", "full", full)
 		}
-		if leader, _ := g.replica.Leader(); full && leader != "" && leader != g.opt.ServerID {
+		if leader, _ := d.replica.Leader(); full && leader != "" && leader != d.opt.ServerID {
 			ctx, cancel := context.WithTimeout(context.Background(), fullReport)
-			_, err := g.call(ctx, leader, fullMethod, []byte(g.opt.ServerID))
+			_, err := d.call(ctx, leader, fullMethod, []byte(d.opt.ServerID))
 			cancel()
 			if err != nil {
-				g.log.Debug("the leader cannot be told that the disk is full", "leader", leader,
+				d.log.Debug("the leader cannot be told that the disk is full", "leader", leader,
 					"error", err)
 			}
 		}
@@ -247,16 +247,16 @@ func (g *Group) watchDisk() {
 }
 
 // compactForSpace runs a compactor, every fullReport and when more of the log may be deleted.
-func (g *Group) compactForSpace() {
+func (d *diskSpace) compactForSpace() {
 	t := time.NewTimer(fullReport)
 	defer t.Stop()
-	c := compactor{g: g, peakKeyBytes: g.replica.SnapshotBytes()}
+	c := compactor{space: d, peakKeyBytes: d.replica.SnapshotBytes()}
 	for {
 		select {
 		case <-t.C:
 			t.Reset(replica.UntilAligned(fullReport))
-		case <-g.growth().deletable:
-		case <-g.stop:
+		case <-d.growth().deletable:
+		case <-d.stop:
 			return
 		}
 		c.compactIfDue()
@@ -265,7 +265,7 @@ func (g *Group) compactForSpace() {
 
 // compactor takes and removes snapshots to free space on a member's disk.
 type compactor struct {
-	g            *Group
+	space        *diskSpace
 	logBytesLeft uint64    // the log's smallest size since the last compaction
 	peakKeyBytes uint64    // the keys' largest size since all snapshots were replaced
 	compactedTo  uint64    // deletableIndex at the start of the last compaction
@@ -274,19 +274,19 @@ type compactor struct {
 
 // compactIfDue applies the rules at the head of this file.
 func (c *compactor) compactIfDue() {
-	g := c.g
-	log, snapshot, keys := g.replica.LogBytes(), g.replica.SnapshotBytes(), c.keyBytes()
+	d := c.space
+	log, snapshot, keys := d.replica.LogBytes(), d.replica.SnapshotBytes(), c.keyBytes()
 	c.logBytesLeft, c.peakKeyBytes = min(c.logBytesLeft, log), max(c.peakKeyBytes, keys)
 	if time.Now().Before(c.retryAt) {
 		return
 	}
 	stored := log + snapshot // the next snapshot takes no more than that
-	upTo := g.deletableIndex()
-	deletable := g.deletableBytes(c.compactedTo, upTo)
+	upTo := d.deletableIndex()
+	deletable := d.deletableBytes(c.compactedTo, upTo)
 	keysShrank := worthReplacing(min(c.peakKeyBytes, stored), keys)
 	canShrink := worthCompacting(max(log-c.logBytesLeft, deletable), snapshot) ||
-		g.witness != nil && deletable >= compactBytes
-	full := g.DiskIsFull()
+		d.witness != nil && deletable >= compactBytes
+	full := d.isFull()
 	if full {
 		c.removeOlderSnapshot(keys)
 	}
@@ -295,11 +295,11 @@ func (c *compactor) compactIfDue() {
 		if c.compact(persistence.DefaultRetainSnapshots, upTo) {
 			c.peakKeyBytes = keys
 		}
-	case canShrink && g.ownFull(int(stored)):
-		if g.member != nil && !g.WaitsForSpace() {
-			g.makeRoom(g.member.estimateSnapshot(keys), deletable)
+	case canShrink && d.ownFull(int(stored)):
+		if d.member != nil && !d.waits() {
+			d.makeSpace(d.member.estimateSnapshot(keys), deletable)
 		}
-		if c.compact(1, upTo) && g.witness != nil {
+		if c.compact(1, upTo) && d.witness != nil {
 			c.removeOlderSnapshot(keys)
 		}
 	}
@@ -307,47 +307,47 @@ func (c *compactor) compactIfDue() {
 
 // removeOlderSnapshot removes the older snapshot if it is twice as large as the next will be.
 func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
-	g, nextBytes := c.g, keyBytes
-	if g.witness != nil { // it has no keys to measure
-		nextBytes = g.replica.SnapshotBytes()
+	d, nextBytes := c.space, keyBytes
+	if d.witness != nil { // it has no keys to measure
+		nextBytes = d.replica.SnapshotBytes()
 	}
-	if g.removeOlderIf(func(older uint64) bool { return worthReplacing(older, nextBytes) }) != nil {
+	if d.removeOlderIf(func(older uint64) bool { return worthReplacing(older, nextBytes) }) != nil {
 		c.retryAt = time.Now().Add(compactRetry)
 	}
 }
 
-// makeRoom removes a data member's older snapshot if the next does not fit beside it, but in its
+// makeSpace removes a data member's older snapshot if the next does not fit beside it, but in its
 // place, and the disk will have room once logBytes of the log are deleted too. Those do not help
 // the snapshot to fit: the log is deleted only afterwards. For a leader's snapshot it runs beside
-// compactForSpace, and perhaps before g.replica is set.
-func (g *Group) makeRoom(nextBytes, logBytes uint64) {
-	if !g.ownFull(int(nextBytes)) {
+// compactForSpace, and perhaps before d.replica is set.
+func (d *diskSpace) makeSpace(nextBytes, logBytes uint64) {
+	if !d.ownFull(int(nextBytes)) {
 		return
 	}
-	_ = g.removeOlderIf(func(older uint64) bool { // the snapshot is tried in any case
-		growth, room := int64(nextBytes)-int64(older), g.dep.Room()
+	_ = d.removeOlderIf(func(older uint64) bool { // the snapshot is tried in any case
+		growth, room := int64(nextBytes)-int64(older), d.free()
 		fits := growth <= max(room, 0)+persistence.MinReserveBytes
 		return fits && growth <= room+int64(logBytes)
 	})
 }
 
-// makeRoomToCompact is makeRoom when a compaction begins to write. It may have waited for another
+// makeSpaceToCompact is makeSpace when a compaction begins to write. It may have waited for another
 // snapshot, which has used up the room that compactIfDue saw.
-func (g *Group) makeRoomToCompact(snapshotBytes uint64) {
-	if !g.WaitsForSpace() {
-		g.makeRoom(snapshotBytes, 0)
+func (d *diskSpace) makeSpaceToCompact(snapshotBytes uint64) {
+	if !d.waits() {
+		d.makeSpace(snapshotBytes, 0)
 	}
 }
 
 // removeOlderIf removes the older snapshot, if there is one and its size is worth it. It logs the
 // error that it returns.
-func (g *Group) removeOlderIf(worth func(bytes uint64) bool) error {
-	list, err := g.dep.Store.Snapshots.List()
+func (d *diskSpace) removeOlderIf(worth func(bytes uint64) bool) error {
+	list, err := d.store.Snapshots.List()
 	if len(list) > 1 && worth(uint64(list[1].Size)) {
-		err = g.dep.Store.KeepNewestSnapshot()
+		err = d.store.KeepNewestSnapshot()
 	}
 	if err != nil {
-		g.log.Warn("the disk is short of space and the older snapshot cannot be removed",
+		d.log.Warn("the disk is short of space and the older snapshot cannot be removed",
 			"error", err)
 	}
 	return err
@@ -357,24 +357,24 @@ func (g *Group) removeOlderIf(worth func(bytes uint64) bool) error {
 // from before the first one, so entries that come meanwhile count towards the next compaction.
 func (c *compactor) compact(snapshots int, upTo uint64) bool {
 	for range snapshots {
-		switch err := c.g.replica.Compact(); {
+		switch err := c.space.replica.Compact(); {
 		case replica.IsUntimely(err):
 			c.retryAt = time.Now().Add(untimelyRetry)
 			return false
 		case err != nil:
 			c.retryAt = time.Now().Add(compactRetry)
-			c.g.log.Warn("the disk is short of space and the log cannot be made short", "error", err)
+			c.space.log.Warn("the disk is short of space and the log cannot be made short", "error", err)
 			return false
 		}
 	}
-	c.logBytesLeft, c.compactedTo = c.g.replica.LogBytes(), upTo
+	c.logBytesLeft, c.compactedTo = c.space.replica.LogBytes(), upTo
 	return true
 }
 
 // keyBytes returns the size of the keys. On a witness, or while a snapshot is being loaded, it
 // returns their peak: no keys have shrunk there.
 func (c *compactor) keyBytes() uint64 {
-	m := c.g.Machine()
+	m := c.space.Machine()
 	if m == nil || m.Applied() == 0 {
 		return c.peakKeyBytes
 	}
@@ -398,21 +398,21 @@ func (m *member) estimateSnapshot(keyBytes uint64) uint64 {
 }
 
 // deletableIndex returns the index up to which a snapshot would let the log be deleted.
-func (g *Group) deletableIndex() uint64 {
-	if g.witness != nil {
-		return g.witness.safe.Load()
+func (d *diskSpace) deletableIndex() uint64 {
+	if d.witness != nil {
+		return d.witness.safe.Load()
 	}
-	return g.replica.AppliedIndex()
+	return d.replica.AppliedIndex()
 }
 
 // deletableBytes estimates the size of the entries in (from, to]. On a witness it adds the newest
 // snapshot if that ends before to: no data member needs its keys, so a marker may replace it.
-func (g *Group) deletableBytes(from, to uint64) uint64 {
-	_, afterFrom := g.replica.LogAfter(from)
-	_, afterTo := g.replica.LogAfter(to)
+func (d *diskSpace) deletableBytes(from, to uint64) uint64 {
+	_, afterFrom := d.replica.LogAfter(from)
+	_, afterTo := d.replica.LogAfter(to)
 	bytes := afterFrom - min(afterFrom, afterTo)
-	if g.witness != nil && g.replica.SnapshotIndex() < to {
-		bytes += g.replica.SnapshotBytes()
+	if d.witness != nil && d.replica.SnapshotIndex() < to {
+		bytes += d.replica.SnapshotBytes()
 	}
 	return bytes
 }
@@ -427,20 +427,20 @@ func worthCompacting(grown, snapshot uint64) bool {
 func worthReplacing(before, keys uint64) bool { return before >= keys+max(keys, compactBytes) }
 
 // serveFull records a member's report that its disk is full.
-func (g *Group) serveFull(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
+func (d *diskSpace) serveFull(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
 	id := string(body)
 	if slotmap.DataID(id) != from.ServerID() {
 		return nil, fmt.Errorf("%s reports for %q", from.ServerID(), id)
 	}
-	if _, ok := g.replica.Configuration().Find(id); ok {
-		g.full.note(id, time.Now())
+	if _, ok := d.replica.Configuration().Find(id); ok {
+		d.full.note(id, time.Now())
 	}
 	return nil, nil
 }
 
-// space hands over to a member whose disk has room. It first waits until this leader's disk has
-// been full for fullMemory: by then every other member with a full disk has reported it.
-func (r *leaderTerm) space(ctx context.Context, data []string) {
+// transferIfFull hands over to a member whose disk has room. It first waits until this leader's
+// disk has been full for fullMemory: by then every other member with a full disk has reported it.
+func (r *leaderTerm) transferIfFull(ctx context.Context, data []string) {
 	g, now := r.g, time.Now()
 	if !g.DiskIsFull() {
 		r.fullSince = time.Time{}
@@ -455,7 +455,7 @@ func (r *leaderTerm) space(ctx context.Context, data []string) {
 	r.fullSince = now // wait as long again before the next attempt
 	r.wg.Go(func() {
 		defer r.handingOver.finish()
-		if err := g.transfer(ctx, causeFull, data); errors.Is(err, errNoSuccessor) {
+		if err := g.transfers.transfer(ctx, causeFull, data); errors.Is(err, errNoSuccessor) {
 			r.noSuccessor.Do(func() { g.log.Warn("the disk is full: no other member can take over") })
 		}
 	})
@@ -464,9 +464,14 @@ func (r *leaderTerm) space(ctx context.Context, data []string) {
 // mayWinWithSpace reports whether another member has free space, and so has a majority without
 // this one, whose disk may have none for a vote. Otherwise the group would have no leader after a
 // transfer, and serve no reads.
-func (g *Group) mayWinWithSpace(id string) bool {
-	c := g.replica.Configuration()
-	unable := g.unableToStore(c, g.full.now(time.Now()))
-	unable[g.opt.ServerID] = true
+func (d *diskSpace) mayWinWithSpace(id string) bool {
+	c := d.replica.Configuration()
+	unable := d.unableToStore(c, d.full.now(time.Now()))
+	unable[d.opt.ServerID] = true
 	return !unable[id] && !lacksMajority(c, unable)
+}
+
+// serveFreeSpace answers freeSpaceMethod.
+func (d *diskSpace) serveFreeSpace(context.Context, bus.Identity, []byte) ([]byte, error) {
+	return binary.BigEndian.AppendUint64(nil, uint64(d.free())), nil
 }

@@ -168,7 +168,7 @@ func TestWitnessKeepsUpWithFastWrites(t *testing.T) {
 		g.limitDisk(w, room)
 		for i := range 2 * perSecond {
 			g.writeLong("SET key", size)
-			if w.ownFull(0) {
+			if w.space.ownFull(0) {
 				t.Fatalf("the disk is full after %d writes", i)
 			}
 			time.Sleep(time.Second / perSecond) // the pace of the writes
@@ -219,13 +219,13 @@ func TestWritesReturnWithTheReplica(t *testing.T) {
 		g.limitDisk(g.addWitness(), -1)
 		l := g.leader()
 		g.fill(1)
-		g.until("the witness reports", func() bool { return l.full.now(time.Now()) != nil })
+		g.until("the witness reports", func() bool { return l.space.full.now(time.Now()) != nil })
 		g.fill(1)
 		g.net.CutBoth("a", "b")
 		g.until("requests fail", func() bool { return l.peersNow()["b:1"].Unreachable })
 		g.net.HealAll()
 		g.until("the replica answers", func() bool { return l.peersNow()["b:1"].Alive })
-		g.until("there is room", func() bool { return !l.noRoom(0) })
+		g.until("there is room", func() bool { return !l.lacksSpace(0) })
 		g.fill(1)
 	})
 }
@@ -313,7 +313,7 @@ func (s *testMember) reportNothingDurable() {
 // awaitRoom waits until a member's disk is not full.
 func (g *trio) awaitRoom(s *testMember) {
 	g.t.Helper()
-	g.until("there is room", func() bool { return !s.ownFull(0) })
+	g.until("there is room", func() bool { return !s.space.ownFull(0) })
 }
 
 // usedBytes is the size of a member's log and of all its snapshots.
@@ -389,7 +389,7 @@ func TestSnapshotOfKeysFillsAWitness(t *testing.T) {
 		if w.replica.SnapshotBytes() < size {
 			t.Fatal("the witness has given up keys that a member may lack")
 		}
-		b.bus.Handle(b.method(durableMethod), b.serveDurable)
+		b.bus.Handle(b.method(durableMethod), b.truncation.serveDurable)
 		g.net.HealAll()
 		g.awaitRoom(w)
 	})
@@ -527,7 +527,7 @@ func TestCompactionMakesRoomWhenItBegins(t *testing.T) {
 		s := g.leader()
 		g.writeLong("SET key", size)
 		g.takeTwoSnapshots(s)
-		s.failSnapshotsIf(func() bool { return s.ownFull(size) })
+		s.failSnapshotsIf(func() bool { return s.space.ownFull(size) })
 		g.limitDisk(s, s.usedBytes()+size/4)
 		g.compactAfterWrite(s)
 	})
@@ -586,7 +586,7 @@ func TestOlderSnapshotMakesRoomForTheLeaders(t *testing.T) {
 			g.until("the long entry is applied", func() bool { return m.replica.AppliedIndex() >= last })
 			g.compactAfterWrite(m)
 		}
-		s.failSnapshotsIf(func() bool { return s.ownFull(size) })
+		s.failSnapshotsIf(func() bool { return s.space.ownFull(size) })
 		g.limitDisk(s, s.usedBytes()+size/4)
 		g.net.HealAll()
 		g.applied()
@@ -614,7 +614,7 @@ func TestOlderSnapshotStaysIfTheNextCannotFit(t *testing.T) {
 		})
 		g.limitDisk(s, room)
 		g.until("a snapshot fails", s.replica.SnapshotFailed)
-		for !s.ownFull(0) {
+		for !s.space.ownFull(0) {
 			g.writeLong("SETEX other 30", part/4)
 		}
 		g.awaitRoom(s)
@@ -669,7 +669,7 @@ func TestWitnessHasKeysUntilTheReplicaHasSynced(t *testing.T) {
 		if w.replica.SnapshotBytes() < size {
 			t.Fatal("the witness has no keys")
 		}
-		b.bus.Handle(b.method(durableMethod), b.serveDurable)
+		b.bus.Handle(b.method(durableMethod), b.truncation.serveDurable)
 		g.until("the keys are removed", func() bool { return w.usedBytes() < size })
 	})
 }
@@ -726,11 +726,12 @@ func TestWitnessIsSentKeysUntilARemovalIsCommitted(t *testing.T) {
 		asked := make(chan struct{}, 1)
 		removing, answer := context.WithCancel(t.Context())
 		defer answer()
-		w.bus.Handle(w.method(roomMethod), func(context.Context, bus.Identity, []byte) ([]byte, error) {
-			trySignal(asked)
-			<-removing.Done()
-			return make([]byte, 8), nil
-		})
+		w.bus.Handle(w.method(freeSpaceMethod),
+			func(context.Context, bus.Identity, []byte) ([]byte, error) {
+				trySignal(asked)
+				<-removing.Done()
+				return make([]byte, 8), nil
+			})
 		g.net.HealAll()
 		g.until("the witness is asked", func() bool { return len(asked) > 0 })
 		if _, err := g.Change(t.Context(), slotmap.SetLeaving("b")); err != nil {
@@ -789,11 +790,12 @@ func TestCloseWhileTheWitnessIsAsked(t *testing.T) {
 		g.leaveWitnessBehind(3 << 20)
 		asked, answer := make(chan struct{}, 1), make(chan struct{})
 		defer close(answer)
-		w.bus.Handle(w.method(roomMethod), func(context.Context, bus.Identity, []byte) ([]byte, error) {
-			trySignal(asked)
-			<-answer
-			return nil, nil
-		})
+		w.bus.Handle(w.method(freeSpaceMethod),
+			func(context.Context, bus.Identity, []byte) ([]byte, error) {
+				trySignal(asked)
+				<-answer
+				return nil, nil
+			})
 		g.net.HealAll()
 		g.until("the witness is asked", func() bool { return len(asked) > 0 })
 		began := time.Now()
@@ -858,7 +860,7 @@ func TestWitnessCatchesUpWithALeaderThatCompacts(t *testing.T) {
 		b.bus.Handle(b.method(durableMethod),
 			func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
 				slow.pause(ctx, syncPause)
-				return slow.serveDurable(ctx, from, body)
+				return slow.truncation.serveDurable(ctx, from, body)
 			})
 		g.placeSmallWitness(size * 3 / 2)
 		for range 20 {

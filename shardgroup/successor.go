@@ -100,45 +100,52 @@ type successor struct {
 	due     uint64 // the entry that it must have before writes stop for it
 }
 
+// transfers hands over a member's leadership.
+type transfers struct {
+	*base
+	mayWinWithSpace func(id string) bool // see diskSpace
+	requests        chan transferRequest // to the leader loop
+}
+
 // Transfer hands leadership to the most advanced of the given nodes. Without any it chooses among
 // all data members, and this node is taken to be about to stop. It waits for a member that is still
 // catching up, or applying what it has, until ctx ends: a leader answers no client before it has
 // applied everything.
 func (g *Group) Transfer(ctx context.Context, nodes ...slotmap.NodeID) error {
-	w, ok := plan.Want(g.dep.Topology.Map(), g.opt.ID)
+	w, ok := plan.Want(g.topology.Map(), g.opt.ID)
 	if !ok {
 		return ErrNotLeading
 	}
 	if len(nodes) == 0 {
-		g.awaitOthers(ctx)
+		g.transfers.awaitOthers(ctx)
 	}
-	return g.transfer(ctx, causeAsked, slices.DeleteFunc(w.Data, func(id string) bool {
+	return g.transfers.transfer(ctx, causeAsked, slices.DeleteFunc(w.Data, func(id string) bool {
 		return len(nodes) > 0 && !slices.Contains(nodes, slotmap.NodeOf(id))
 	}))
 }
 
 // transfer hands leadership to one of the candidates, the best first. It returns the error of the
 // last attempt, or errNoSuccessor.
-func (g *Group) transfer(ctx context.Context, why cause, ids []string) error {
+func (t *transfers) transfer(ctx context.Context, why cause, ids []string) error {
 	err, waits := errNoSuccessor, why == causeAsked
 	for repeated := false; ; {
-		to := g.choose(ctx, why, ids) // anew each time: the last choice may be gone by now
+		to := t.choose(ctx, why, ids) // anew each time: the last choice may be gone by now
 		switch {
-		case to.fitness == behind && waits && g.pause(ctx, catchUpPoll):
+		case to.fitness == behind && waits && t.pause(ctx, catchUpPoll):
 			continue
 		case to.fitness == behind || to.fitness == unfit || ctx.Err() != nil:
 			return err
 		}
-		err = g.try(ctx, why, to)
+		err = t.try(ctx, why, to)
 		others, unreachable := without(ids, to.id), errors.Is(err, replica.ErrUnreachable)
 		lost := unreachable || errors.Is(err, replica.ErrUnknown) // perhaps only a message was
 		switch {
-		case err == nil || !g.replica.IsLeader():
+		case err == nil || !t.replica.IsLeader():
 			return err
-		case !waits || unreachable && g.choose(ctx, causeAnyone, others).fitness == fit:
+		case !waits || unreachable && t.choose(ctx, causeAnyone, others).fitness == fit:
 			ids = others
 		case (errors.Is(err, replica.ErrNotCaughtUp) || lost && !repeated) &&
-			g.pause(ctx, catchUpPoll):
+			t.pause(ctx, catchUpPoll):
 			repeated = repeated || lost
 		default:
 			return err
@@ -148,19 +155,19 @@ func (g *Group) transfer(ctx context.Context, why cause, ids []string) error {
 
 // try makes one attempt. If somebody has asked, it runs on the leader loop, so that no duty begins
 // meanwhile. In the other cases a duty has begun it, or there are none.
-func (g *Group) try(ctx context.Context, why cause, to successor) error {
+func (t *transfers) try(ctx context.Context, why cause, to successor) error {
 	if why == causeAsked {
-		return g.askTransfer(ctx, to)
+		return t.askTransfer(ctx, to)
 	}
 	switch why {
 	case causeFull:
-		g.log.Warn("the disk is full: handing over", "to", to.id)
+		t.log.Warn("the disk is full: handing over", "to", to.id)
 	case causeLeaving, causeMoved:
-		g.log.Info("this node leaves its group: handing over", "to", to.id)
+		t.log.Info("this node leaves its group: handing over", "to", to.id)
 	}
-	err := g.replica.TransferAfter(ctx, to.id, to.due)
+	err := t.replica.TransferAfter(ctx, to.id, to.due)
 	if err != nil && !errors.Is(err, replica.ErrNotCaughtUp) { // catching up takes time
-		g.log.Warn("handing over failed", "to", to.id, "error", err)
+		t.log.Warn("handing over failed", "to", to.id, "error", err)
 	}
 	return err
 }
@@ -168,22 +175,22 @@ func (g *Group) try(ctx context.Context, why cause, to successor) error {
 // choose returns the best candidate. If some are fit, it waits for the first of them to apply what
 // this leader has applied now: even few entries may take long. If they get no further for a node
 // time-out it returns the one that is ahead.
-func (g *Group) choose(ctx context.Context, why cause, ids []string) successor {
+func (t *transfers) choose(ctx context.Context, why cause, ids []string) successor {
 	var due uint64
 	if why == causeAsked || why.watchesCommits() {
-		due = g.replica.AppliedIndex()
+		due = t.replica.AppliedIndex()
 	}
 	for last, advanced := uint64(0), time.Now(); ; {
-		best := g.survey(ctx, why, ids, due)
+		best := t.survey(ctx, why, ids, due)
 		if best.applied > last {
 			last, advanced = best.applied, time.Now()
 		}
 		if best.fitness != fit || due == 0 {
-			best.due = g.replica.LastIndex()
+			best.due = t.replica.LastIndex()
 			return best
 		}
-		if best.applied >= due || time.Since(advanced) > g.opt.NodeTimeout ||
-			!g.pause(ctx, catchUpPoll) {
+		if best.applied >= due || time.Since(advanced) > t.opt.NodeTimeout ||
+			!t.pause(ctx, catchUpPoll) {
 			best.due = due
 			return best
 		}
@@ -192,21 +199,21 @@ func (g *Group) choose(ctx context.Context, why cause, ids []string) successor {
 
 // survey rates the candidates once, those with the shortest lag first. It returns the fittest, and
 // among the fit the one that has applied most, or the first that has applied enough.
-func (g *Group) survey(
+func (t *transfers) survey(
 	ctx context.Context, why cause, ids []string, enough uint64,
 ) (best successor) {
-	peers, config := g.peersNow(), g.replica.Configuration()
-	ids = without(ids, g.opt.ServerID)
+	peers, config := t.peersNow(), t.replica.Configuration()
+	ids = without(ids, t.opt.ServerID)
 	slices.SortStableFunc(ids, func(a, b string) int {
 		return cmp.Compare(peers[a].Lag, peers[b].Lag)
 	})
 	for _, id := range ids {
-		promising := peers[id].Alive && g.replica.Matched(id) >= enough
+		promising := peers[id].Alive && t.replica.Matched(id) >= enough
 		if best.fitness == fit && (best.applied >= enough || !promising) {
 			continue // a question to it could take long, and change little
 		}
 		server, _ := config.Find(id)
-		c := g.examine(ctx, why, id, candidate{voter: server.Voter, alive: peers[id].Alive})
+		c := t.examine(ctx, why, id, candidate{voter: server.Voter, alive: peers[id].Alive})
 		if f := rate(why, c); f > best.fitness || f == fit && c.applied >= best.applied {
 			best = successor{id: id, fitness: f, applied: c.applied}
 		}
@@ -215,13 +222,13 @@ func (g *Group) survey(
 }
 
 // examine adds to c what rate needs for a cause. It asks no question whose answer cannot matter.
-func (g *Group) examine(ctx context.Context, why cause, id string, c candidate) candidate {
-	c.lacksSpace = why == causeFull && !g.mayWinWithSpace(id)
+func (t *transfers) examine(ctx context.Context, why cause, id string, c candidate) candidate {
+	c.lacksSpace = why == causeFull && !t.mayWinWithSpace(id)
 	if why.watchesCommits() && rate(why, c) != unfit {
-		c.commits = g.askCommits(ctx, id)
+		c.commits = t.askCommits(ctx, id)
 	}
 	if why == causeAsked || why != causeAnyone && rate(why, c) != unfit {
-		c.readiness = g.askApplied(ctx, id, unlessReplaying)
+		c.readiness = t.askApplied(ctx, id, unlessReplaying)
 	}
 	return c
 }
@@ -231,14 +238,14 @@ func (g *Group) examine(ctx context.Context, why cause, id string, c candidate) 
 func (g *Group) CouldBeElected(ctx context.Context) bool {
 	voters := g.replica.Configuration().VoterIDs()
 	self := candidate{voter: slices.Contains(voters, g.opt.ServerID), alive: true,
-		lacksSpace: g.ownFull(0), readiness: readiness{ready: true}}
+		lacksSpace: g.space.ownFull(0), readiness: readiness{ready: true}}
 	if g.replica.RecentlyStalled() {
 		self.commits = commitsStall
 	}
 	for i, id := range voters {
 		voters[i] = slotmap.DataID(id)
 	}
-	return rate(causeFull, self) == fit && g.dep.Bus.ConnectsToMajority(ctx, voters)
+	return rate(causeFull, self) == fit && g.bus.ConnectsToMajority(ctx, voters)
 }
 
 // commitsMethod asks a member for its commitState.
@@ -253,18 +260,18 @@ const (
 	commitsResigned commitState = "resigned" // the network has lost its entries lately
 )
 
-func (g *Group) askCommits(ctx context.Context, id string) commitState {
-	ctx, cancel := context.WithTimeout(ctx, g.opt.NodeTimeout/2)
+func (t *transfers) askCommits(ctx context.Context, id string) commitState {
+	ctx, cancel := context.WithTimeout(ctx, t.opt.NodeTimeout/2)
 	defer cancel()
-	answer, _ := g.call(ctx, id, commitsMethod, nil) // no answer is no known fault
+	answer, _ := t.call(ctx, id, commitsMethod, nil) // no answer is no known fault
 	return commitState(answer)
 }
 
-func (g *Group) serveCommits(context.Context, bus.Identity, []byte) ([]byte, error) {
+func (t *transfers) serveCommits(context.Context, bus.Identity, []byte) ([]byte, error) {
 	switch {
-	case g.replica.RecentlyStalled():
+	case t.replica.RecentlyStalled():
 		return []byte(commitsStall), nil
-	case g.replica.RecentlyResigned():
+	case t.replica.RecentlyResigned():
 		return []byte(commitsResigned), nil
 	}
 	return []byte(commitsWork), nil
@@ -279,26 +286,64 @@ type transferRequest struct {
 
 // askTransfer has the leader loop make one attempt at a transfer. The loop receives requests
 // only while this member leads, so askTransfer gives up when it no longer does.
-func (g *Group) askTransfer(ctx context.Context, to successor) error {
-	t := transferRequest{ctx: ctx, to: to, done: make(chan error, 1)}
+func (t *transfers) askTransfer(ctx context.Context, to successor) error {
+	request := transferRequest{ctx: ctx, to: to, done: make(chan error, 1)}
 	for asked := false; !asked; {
 		select {
-		case g.transfers <- t:
+		case t.requests <- request:
 			asked = true
 		case <-time.After(catchUpPoll):
-			if !g.replica.IsLeader() {
+			if !t.replica.IsLeader() {
 				return ErrNotLeading
 			}
 		case <-ctx.Done():
 			return ErrNotLeading
-		case <-g.stop:
+		case <-t.stop:
 			return ErrClosed
 		}
 	}
 	select {
-	case err := <-t.done:
+	case err := <-request.done:
 		return err
-	case <-g.stop:
+	case <-t.stop:
 		return ErrClosed
 	}
+}
+
+// awaitOthers waits until the others are a majority that has the log, so that their group takes
+// writes without this member. It does not wait for nodes that do not answer.
+func (t *transfers) awaitOthers(ctx context.Context) {
+	for {
+		enough, waits := t.others(ctx)
+		if enough || !waits || !t.pause(ctx, catchUpPoll) {
+			return
+		}
+	}
+}
+
+// others reports whether the other voters that have the log are a majority, and if not, whether
+// one that is behind answers.
+func (t *transfers) others(ctx context.Context) (enough, waits bool) {
+	t.replica.FeedWitnesses()
+	voters, have := t.replica.Configuration().Voters(), 0
+	states := t.peersNow()
+	var behind []string
+	for _, p := range t.replica.Progress() {
+		switch s := states[p.ID]; {
+		case !p.Voter:
+		case s.Within(inFlightEntries):
+			have++
+		default:
+			behind = append(behind, p.ID)
+		}
+	}
+	if 2*have > voters {
+		return true, false
+	}
+	for _, id := range behind {
+		if t.askReady(ctx, id).answers {
+			return false, true
+		}
+	}
+	return false, false
 }

@@ -72,7 +72,7 @@ func TestTransferTurnsToTheNextCandidate(t *testing.T) {
 			g.applied()
 			l, cut, next := g.leader(), g.followers()[0], g.followers()[1]
 			g.net.CutBoth(string(l.node), string(cut.node))
-			err := l.transfer(t.Context(), why, []string{cut.opt.ServerID, next.opt.ServerID})
+			err := l.transfers.transfer(t.Context(), why, []string{cut.opt.ServerID, next.opt.ServerID})
 			if err != nil {
 				t.Fatalf("cause %d: %v", why, err)
 			}
@@ -88,7 +88,7 @@ func TestShortestLagIsChosen(t *testing.T) {
 		g.net.Delay(string(l.node), string(slow.node), 100*time.Millisecond)
 		g.fill(3)
 		ids := []string{slow.opt.ServerID, quick.opt.ServerID}
-		if to := l.choose(t.Context(), causeAnyone, ids); to.id != quick.opt.ServerID {
+		if to := l.transfers.choose(t.Context(), causeAnyone, ids); to.id != quick.opt.ServerID {
 			t.Errorf("chosen: %+v", to)
 		}
 	})

@@ -34,6 +34,9 @@ const (
 
 // syncs is what a leader has asked the members to sync, and what they have answered.
 type syncs struct {
+	*base
+	syncLog func() error // see persistence.GroupStore
+
 	mu       sync.Mutex // guards what follows, and the memberSyncs
 	closed   bool
 	term     uint64
@@ -63,11 +66,11 @@ func (s *syncs) forget(id string) {
 
 // RequestSync has all data members sync the log up to a committed index, in the background, if this
 // member leads. A member that fails to is not asked again before the next call.
-func (g *Group) RequestSync(index uint64) {
-	s, ids := &g.syncs, g.dataMembers()
+func (s *syncs) RequestSync(index uint64) {
+	ids := s.dataMembers()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	term, leads := g.leadingTerm()
+	term, leads := s.leadingTerm()
 	if !leads || s.closed {
 		return
 	}
@@ -83,17 +86,17 @@ func (g *Group) RequestSync(index uint64) {
 		m.wanted = max(m.wanted, index)
 		if !m.asking && m.synced < index {
 			m.asking = true
-			g.wg.Go(func() { g.syncMember(id, m, term, index) })
+			s.wg.Go(func() { s.syncMember(id, m, term, index) })
 		}
 	}
 }
 
 // syncMember asks a member to sync until it has all that is wanted, or fails.
-func (g *Group) syncMember(id string, m *memberSync, term, index uint64) {
-	ctx, cancel := g.untilStop()
+func (s *syncs) syncMember(id string, m *memberSync, term, index uint64) {
+	ctx, cancel := s.untilStop()
 	defer cancel()
 	for again := true; again; {
-		index, again = g.syncs.record(m, index, g.askSync(ctx, id, term, index))
+		index, again = s.record(m, index, s.askSync(ctx, id, term, index))
 	}
 }
 
@@ -111,46 +114,46 @@ func (s *syncs) record(m *memberSync, asked, synced uint64) (next uint64, again 
 }
 
 // askSync waits until a member has stored an entry, and returns its syncInTerm; 0 if that fails.
-func (g *Group) askSync(ctx context.Context, id string, term, index uint64) uint64 {
+func (s *syncs) askSync(ctx context.Context, id string, term, index uint64) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, durableTimeout)
 	defer cancel()
-	if id == g.opt.ServerID {
-		for g.replica.StoredIndex() < index {
-			if !g.pause(ctx, storedPoll) {
+	if id == s.opt.ServerID {
+		for s.replica.StoredIndex() < index {
+			if !s.pause(ctx, storedPoll) {
 				return 0
 			}
 		}
-		return g.syncInTerm(term)
+		return s.syncInTerm(term)
 	}
-	for next := g.replica.Advanced(); g.replica.Matched(id) < index; next = g.replica.Advanced() {
+	for next := s.replica.Advanced(); s.replica.Matched(id) < index; next = s.replica.Advanced() {
 		select {
 		case <-next:
 		case <-ctx.Done():
 			return 0
 		}
 	}
-	synced, _ := decodeIndex(g.call(ctx, id, syncMethod, binary.BigEndian.AppendUint64(nil, term)))
+	synced, _ := decodeIndex(s.call(ctx, id, syncMethod, binary.BigEndian.AppendUint64(nil, term)))
 	return synced
 }
 
 // serveSync answers syncMethod.
-func (g *Group) serveSync(_ context.Context, _ bus.Identity, term []byte) ([]byte, error) {
+func (s *syncs) serveSync(_ context.Context, _ bus.Identity, term []byte) ([]byte, error) {
 	var index uint64
 	if len(term) == 8 {
-		index = g.syncInTerm(binary.BigEndian.Uint64(term))
+		index = s.syncInTerm(binary.BigEndian.Uint64(term))
 	}
 	return binary.BigEndian.AppendUint64(nil, index), nil
 }
 
 // syncInTerm syncs this member's log, and returns the index up to which its disk has the log of a
 // term's leader; 0 if that is unknown.
-func (g *Group) syncInTerm(term uint64) uint64 {
-	last := g.replica.Last()
-	index := min(last.Index, g.replica.StoredIndex())
-	if syncLog := g.dep.Store.SyncLog; syncLog != nil && syncLog() != nil {
+func (s *syncs) syncInTerm(term uint64) uint64 {
+	last := s.replica.Last()
+	index := min(last.Index, s.replica.StoredIndex())
+	if s.syncLog != nil && s.syncLog() != nil {
 		return 0 // the store reports its failure to the node
 	}
-	if last.Term != term || g.replica.Term() != term {
+	if last.Term != term || s.replica.Term() != term {
 		return 0
 	}
 	return index
@@ -158,21 +161,21 @@ func (g *Group) syncInTerm(term uint64) uint64 {
 
 // Synced returns the index up to which this member's disk is known to have the writes that it has
 // acknowledged, and the same for other data members, as far as it has asked them as their leader.
-func (g *Group) Synced() (own uint64, others []uint64) {
-	s, ids := &g.syncs, g.dataMembers()
+func (s *syncs) Synced() (own uint64, others []uint64) {
+	ids := s.dataMembers()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	term, leads := g.leadingTerm()
+	term, leads := s.leadingTerm()
 	for _, id := range ids {
 		switch m := s.members[id]; {
 		case m == nil || !leads || term != s.term:
-		case id == g.opt.ServerID:
+		case id == s.opt.ServerID:
 			own = m.synced
 		default:
 			others = append(others, m.synced)
 		}
 	}
-	if g.dep.Store.SyncLog == nil { // it acknowledges nothing before its own sync
+	if s.syncLog == nil { // it acknowledges nothing before its own sync
 		own = math.MaxUint64
 	}
 	return own, others
@@ -180,8 +183,7 @@ func (g *Group) Synced() (own uint64, others []uint64) {
 
 // SyncAdvanced returns a channel that is closed when a member is next known to have synced more. To
 // miss nothing, call it before Synced.
-func (g *Group) SyncAdvanced() <-chan struct{} {
-	s := &g.syncs
+func (s *syncs) SyncAdvanced() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.advanced == nil {
@@ -192,4 +194,4 @@ func (g *Group) SyncAdvanced() <-chan struct{} {
 
 // StateID changes when a data member is opened anew or loads a snapshot. Only then can a write that
 // it has applied vanish from it: a member fails rather than cut one off (replica/rollback.go).
-func (g *Group) StateID() uint64 { return g.proposer + g.member.restores.Load() }
+func (g *Group) StateID() uint64 { return g.Proposer() + g.member.restores.Load() }

@@ -25,21 +25,21 @@ const maxLostWaits = 4096
 
 // noteWait wakes the leadership loop if the request has left its client waiting for a key: the
 // wait's time-out may need an earlier tick.
-func (g *Group) noteWait(r *fsm.Request) {
+func (c *committer) noteWait(r *fsm.Request) {
 	if r.Waiting != nil && r.Waiting.Waits() {
-		trySignal(g.waited)
+		trySignal(c.waited)
 	}
 }
 
 // alsoNoteWait wraps tell so that it calls noteWait first, if the request may leave its client
 // waiting.
-func (g *Group) alsoNoteWait(r *fsm.Request, tell func(err error)) func(err error) {
+func (c *committer) alsoNoteWait(r *fsm.Request, tell func(err error)) func(err error) {
 	if r.Waiting == nil {
 		return tell
 	}
 	return func(err error) {
 		if err == nil {
-			g.noteWait(r)
+			c.noteWait(r)
 		}
 		tell(err)
 	}
@@ -111,20 +111,20 @@ func (r *leaderTerm) endLostWaits() {
 
 // resubmit queues the requests of fsm.Machine.TakeWaits, in their order and ahead of all others.
 // The applier calls it.
-func (g *Group) resubmit(requests []*fsm.Request) {
+func (c *committer) resubmit(requests []*fsm.Request) {
 	pendings, now := make([]*pending, len(requests)), time.Now()
 	for i, r := range requests {
-		pendings[i] = &pending{req: r, since: now, tell: g.resubmitted(r)}
+		pendings[i] = &pending{req: r, since: now, tell: c.resubmitted(r)}
 	}
-	if !g.queue.putBack(pendings) {
+	if !c.queue.putBack(pendings) {
 		finishAll(pendings, ErrClosed)
 	}
-	g.wakeExpire()
+	c.wakeExpire()
 }
 
 // resubmitted returns the callback for the outcome of such a request. It ends the client's wait,
 // unless the command has left a waiter again.
-func (g *Group) resubmitted(r *fsm.Request) func(err error) {
+func (c *committer) resubmitted(r *fsm.Request) func(err error) {
 	refused := false
 	r.Refuse = func(*resp.Writer, *fsm.Op) { refused = true }
 	return func(err error) {
@@ -140,7 +140,7 @@ func (g *Group) resubmitted(r *fsm.Request) func(err error) {
 		case r.W.Len() > 0 || r.W.Overflowed():
 			end(fsm.EndServed, r.W)
 		default:
-			g.noteWait(r)
+			c.noteWait(r)
 		}
 	}
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/persistence"
-	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -184,120 +183,52 @@ func CheckWitnessSnapshot(r io.Reader) error {
 // its log meanwhile, so that the snapshot is out of date when it is sent.
 
 const (
-	// roomMethod asks a member for Deps.Room. The answer has eight bytes.
-	roomMethod = "room"
+	// freeSpaceMethod asks a member for Deps.Room. The answer has eight bytes.
+	freeSpaceMethod = "room"
 	// confirmTimeout is how long data members have to confirm that a snapshot's entries are on disk.
 	confirmTimeout = 100 * time.Millisecond
 )
 
 // markerForWitness is a replica.MarkerChoice by the rules above.
-func (g *Group) markerForWitness(
+func (t *truncation) markerForWitness(
 	ctx context.Context, id string, index uint64, size int64,
 ) (marker []byte, ok bool) {
-	if size < compactBytes || g.member.replica.Load() == nil { // nil: Open has not returned
+	if size < compactBytes || t.member.replica.Load() == nil { // nil: Open has not returned
 		return nil, false
 	}
-	if room, err := g.askRoom(ctx, id); err != nil || room >= 2*size || !g.othersHave(ctx, index) {
+	free, err := t.askFreeSpace(ctx, id)
+	if err != nil || free >= 2*size || !t.othersHave(ctx, index) {
 		return nil, false
 	}
 	return witnessSnapshot{}.encode(), true
 }
 
 // othersHave reports whether the other data members are known to have the log on disk up to index.
-func (g *Group) othersHave(ctx context.Context, index uint64) bool {
-	if g.Machine().SafeIndex() >= index {
+func (t *truncation) othersHave(ctx context.Context, index uint64) bool {
+	if t.Machine().SafeIndex() >= index {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
-	others, acknowledged := g.acknowledgedByAll()
-	mayLack := func(id string) bool { return g.askDurable(ctx, id) < index }
-	return acknowledged >= index && !g.removesDataVoter() && !slices.ContainsFunc(others, mayLack)
+	others, acknowledged := t.acknowledgedByAll()
+	mayLack := func(id string) bool { return t.askDurable(ctx, id) < index }
+	return acknowledged >= index && !t.removesDataVoter() && !slices.ContainsFunc(others, mayLack)
 }
 
 // removesDataVoter reports whether the removal of a voting data member may be uncommitted. The next
 // leader may undo it, and a marker, unlike a tick, reaches the witness before that entry does.
-func (g *Group) removesDataVoter() bool {
-	committed, latest := g.replica.CommittedConfiguration(), g.replica.Configuration()
+func (t *truncation) removesDataVoter() bool {
+	committed, latest := t.replica.CommittedConfiguration(), t.replica.Configuration()
 	return committed == nil || slices.ContainsFunc(committed.Servers, func(s replica.Server) bool {
 		_, stays := latest.Find(s.ID)
 		return s.Voter && !stays && !slotmap.IsWitnessID(s.ID)
 	})
 }
 
-// askRoom returns the room on another member's disk.
-func (g *Group) askRoom(ctx context.Context, id string) (int64, error) {
+// askFreeSpace returns the room on another member's disk.
+func (t *truncation) askFreeSpace(ctx context.Context, id string) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, fullReport)
 	defer cancel()
-	room, err := decodeIndex(g.call(ctx, id, roomMethod, nil))
+	room, err := decodeIndex(t.call(ctx, id, freeSpaceMethod, nil))
 	return int64(room), err
-}
-
-// serveRoom answers roomMethod.
-func (g *Group) serveRoom(context.Context, bus.Identity, []byte) ([]byte, error) {
-	return binary.BigEndian.AppendUint64(nil, uint64(g.dep.Room())), nil
-}
-
-// While a data member is away the witness keeps the log for it. That may take days, and the log of
-// a few days fills a disk: with the witness's log at a standstill and the member away the master
-// would have no majority. So a log that has become much larger than the data is exchanged for a
-// copy of the master's snapshot, which serves the member that is away as well.
-
-const (
-	// watchLogInterval is how often the witness looks at its log.
-	watchLogInterval = 10 * time.Second
-	// An exchange is considered when the log after the safe index has exchangeBytes, or
-	// exchangeSnapshots times Options.SnapshotEntries entries.
-	exchangeBytes     = 32 << 20
-	exchangeSnapshots = 2
-	// exchangeFactor is how much larger than the data the log has to be.
-	exchangeFactor = 2
-)
-
-// watchLog exchanges the log whenever it is due.
-func (g *Group) watchLog() {
-	ctx, cancel := g.untilStop()
-	defer cancel()
-	var before uint64 // the log's end at the last look
-	for g.pause(ctx, replica.UntilAligned(watchLogInterval)) {
-		safe := g.witness.safe.Load()
-		keepsUp := safe > before // it trails by seconds where logs are not synced
-		before = g.replica.LastIndex()
-		entries, bytes := g.replica.LogAfter(safe)
-		if keepsUp || bytes < exchangeBytes && entries < exchangeSnapshots*g.opt.SnapshotEntries {
-			continue
-		}
-		if err := g.exchangeLog(ctx, bytes); err != nil {
-			g.log.Warn("the log that is kept for a member that is away cannot be made short", "error", err)
-		}
-	}
-}
-
-// exchangeLog replaces the log by the leader's snapshot, unless that saves too little. bytes is the
-// size of the log after the safe index.
-func (g *Group) exchangeLog(ctx context.Context, bytes uint64) error {
-	leader, _ := g.replica.Leader()
-	if leader == "" || leader == g.opt.ServerID {
-		return nil // no data member leads, so there is none to copy from
-	}
-	p := g.askProgress(ctx, leader)
-	if !p.hasState(1) || bytes < exchangeFactor*p.Bytes {
-		return nil
-	}
-	if g.ownFull(int(p.Bytes)) {
-		return ErrNoSpace
-	}
-	open := func(index uint64) ([]byte, io.Reader, error) {
-		c, err := g.copyFrom(ctx, leader, index)
-		if err != nil {
-			return nil, nil, err
-		}
-		return c.About, c, nil
-	}
-	if err := g.replica.ExchangeLog(ctx, open); err != nil {
-		return err
-	}
-	g.log.Info("the log that is kept for a member that is away was exchanged for a snapshot",
-		"from", leader)
-	return nil
 }
