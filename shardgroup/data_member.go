@@ -11,6 +11,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/shardgroup/verify"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -22,8 +23,8 @@ type member struct {
 	requeue   func([]*pending)     // takes requests that have to be evaluated anew
 	resubmit  func([]*fsm.Request) // takes the commands of clients that go on waiting in a new term
 	fail      func(error)          // stops the node: the state can no longer be trusted
-	digests   digests
-	samples   samples
+	digests   verify.Digests
+	samples   verify.Samples
 	saved     savedChanges
 	panics    panics
 	options   fsm.Options        // of its machines
@@ -106,7 +107,7 @@ func (m *member) Apply(index, term uint64, data []byte) {
 		m.changed.Store(index)
 	}
 	if h.Kind == fsm.KindDigest {
-		m.digests.announce(index)
+		m.digests.Announce(index)
 	}
 	if err := machine.Apply(index, term, data, requests); err != nil {
 		m.halt(fmt.Errorf("entry %d of term %d cannot be applied: %w", index, term, err))
@@ -119,7 +120,7 @@ func (m *member) Apply(index, term uint64, data []byte) {
 			m.termSeen.Store(term)
 		}
 	case fsm.KindDigest:
-		m.digests.start(index, machine.Freeze())
+		m.digests.Start(index, machine.Freeze())
 	}
 	if m.onApplied != nil {
 		m.inflight.ran(b)
@@ -135,7 +136,7 @@ func (m *member) Apply(index, term uint64, data []byte) {
 		trySignal(m.growth.deletable)
 	}
 	m.wakeWaiters(index)
-	m.samples.takeIfDue(machine, index, before)
+	m.samples.TakeIfDue(machine, index, before)
 }
 
 // decodeHeader is fsm.DecodeHeader for a node that knows the levels up to newest.
@@ -202,7 +203,7 @@ func (m *member) Restore(r io.Reader) error {
 	m.machine.Store(machine)
 	m.dropped.Store(false)
 	m.options.Events.Replaced()
-	m.samples.forget()
+	m.samples.Forget()
 	m.saved.restored(machine.Changes())
 	m.savedKeyBytes.Store(keyBytesOf(machine))
 	index, _ := machine.LogHash()

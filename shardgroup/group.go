@@ -18,6 +18,7 @@ import (
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/shardgroup/verify"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -92,9 +93,9 @@ type Group struct {
 	transfers  *transfers
 	copies     *copies
 	truncation *truncation
-	witness    *witnessRole // nil on a data member
+	witness    *witnessRole     // nil on a data member
+	verifier   *verify.Verifier // nil on a witness
 
-	compared   comparisons
 	arrivals   arrivals
 	departures departures
 
@@ -199,6 +200,7 @@ func newGroup(d Deps, o Options, seed [32]byte) *Group {
 	g.member.requeue, g.member.resubmit, g.member.newest = g.requeue, g.resubmit, o.Newest
 	g.member.panics.log, g.member.applying = g.log, d.Applying
 	g.member.makeSpace = g.space.makeSpaceToCompact
+	g.verifier = g.newVerifier()
 	return g
 }
 
@@ -224,7 +226,7 @@ func (g *Group) Close() error {
 	g.wg.Wait()
 	if g.member != nil {
 		g.member.drop() // the member may be opened anew while this Group is still referenced
-		g.member.digests.wg.Wait()
+		g.member.digests.Wait()
 	}
 	if cerr := g.dep.Store.Close(); err == nil {
 		err = cerr

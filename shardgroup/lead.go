@@ -19,7 +19,7 @@ import (
 // in turn, until its term ends: it advances the group's time (tick), ends the waits of lost clients
 // (waits.go), makes the gates follow the map (gates.go), moves slots (migrate.go), evicts keys
 // (evict.go), changes the members (members.go), reports itself to the metadata group, looks at the
-// disks (space.go) and compares states (compare.go). A witness that is elected hands over instead
+// disks (space.go) and compares states (comparing.go). A witness that is elected hands over instead
 // (witness_role.go).
 
 const (

@@ -108,8 +108,8 @@ func (b *base) appliedBy(ctx context.Context, id, body string) (uint64, error) {
 	return decodeIndex(b.call(ctx, id, "applied", []byte(body)))
 }
 
-// isDataMember reports whether a caller is a data member of this group.
-func (b *base) isDataMember(from bus.Identity) bool {
-	w, ok := plan.Want(b.topology.Map(), b.opt.ID)
-	return ok && slices.Contains(w.Data, from.ServerID())
+// mapMembers lists the data members of the map, none if it lacks the group.
+func (b *base) mapMembers() []string {
+	w, _ := plan.Want(b.topology.Map(), b.opt.ID)
+	return w.Data
 }

@@ -3,6 +3,7 @@ package shardgroup
 import (
 	"context"
 	"encoding/binary"
+	"slices"
 	"sync"
 	"time"
 
@@ -112,7 +113,7 @@ func (p *preparer) prepare(machine *fsm.Machine, op *fsm.Op) (current func() boo
 func (p *preparer) servePrepare(
 	ctx context.Context, from bus.Identity, body []byte,
 ) ([]byte, error) {
-	if p.member == nil || !p.isDataMember(from) || len(body) < 8 {
+	if p.member == nil || !slices.Contains(p.mapMembers(), from.ServerID()) || len(body) < 8 {
 		return nil, ErrNotOwned
 	}
 	if !p.member.waitApplied(binary.BigEndian.Uint64(body), ctx.Done()) {

@@ -119,6 +119,9 @@ func (p *proposer) proposeStage(ctx context.Context, c *fsm.StageChange) error {
 
 // proposeDigest proposes an entry of fsm.KindDigest, and returns its index when it is applied here.
 func (p *proposer) proposeDigest(ctx context.Context) (index uint64, err error) {
+	if !p.Leading() {
+		return 0, ErrNotLeading
+	}
 	if !p.stateLock.lockWithin(p.opt.RequestTimeout) {
 		return 0, errScriptsRun
 	}

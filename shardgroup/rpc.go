@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"maps"
 
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -12,17 +13,13 @@ import (
 
 // handlers are the calls this member answers to other nodes.
 func (g *Group) handlers() map[string]bus.Handler {
-	return map[string]bus.Handler{
+	all := map[string]bus.Handler{
 		readIndexMethod: g.serveReadIndex,
 		"transfer":      g.serveTransfer,
 		"member":        g.serveMember,
 		"applied":       g.serveApplied,
-		"verify":        g.serveVerify,
-		"digest":        g.serveDigest,
 		fullMethod:      g.space.serveFull,
 		freeSpaceMethod: g.space.serveFreeSpace,
-		"samples":       g.serveSamples,
-		"diverged":      g.serveDiverged,
 		progressMethod:  g.serveProgress,
 		"copy":          g.copies.serveCopy,
 
@@ -35,6 +32,10 @@ func (g *Group) handlers() map[string]bus.Handler {
 
 		installsMethod: g.serveInstalls,
 	}
+	if g.member != nil {
+		maps.Copy(all, g.verifier.Handlers())
+	}
+	return all
 }
 
 func (g *Group) handle() {

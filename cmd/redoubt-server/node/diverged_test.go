@@ -16,8 +16,8 @@ import (
 	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/config"
-	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
+	"github.com/redoubtdb/redoubt/shardgroup/verify"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -132,7 +132,7 @@ func TestDivergedReplicaRejoins(t *testing.T) {
 			t.Fatal("no damage was done")
 		}
 		<-bad.Done()
-		if err := bad.Err(); !errors.Is(err, shardgroup.ErrDiverged) {
+		if err := bad.Err(); !errors.Is(err, verify.ErrDiverged) {
 			t.Errorf("it ended: %v", err)
 		}
 		bad.Kill()

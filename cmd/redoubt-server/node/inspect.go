@@ -14,6 +14,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/info"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/shardgroup/verify"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -140,7 +141,7 @@ func (in *inspector) Verify(ctx context.Context) ([]cluster.VerifyResult, error)
 				Err: err.Error()})
 			continue
 		}
-		if shardgroup.Mismatch(digests) {
+		if verify.Mismatch(digests) {
 			in.log.Error("THE MEMBERS OF A GROUP HAVE DIFFERENT STATES", "group", g.ID,
 				"digests", digests)
 		}
@@ -154,7 +155,7 @@ func (in *inspector) Verify(ctx context.Context) ([]cluster.VerifyResult, error)
 
 func (in *inspector) verifyGroup(
 	ctx context.Context, m *slotmap.Map, g *slotmap.Group,
-) ([]shardgroup.Digest, error) {
+) ([]verify.Digest, error) {
 	if own := in.shard.group.Load(); own != nil && own.ID() == g.ID && own.Leading() {
 		return own.Verify(ctx)
 	}
@@ -166,7 +167,7 @@ func (in *inspector) verifyGroup(
 	if err != nil {
 		return nil, err
 	}
-	var digests []shardgroup.Digest
+	var digests []verify.Digest
 	if err := json.Unmarshal(body, &digests); err != nil {
 		return nil, fmt.Errorf("malformed answer: %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/shardgroup/verify"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -33,7 +34,7 @@ func (gs *groups) groupFailed(s memberKey, err error) {
 			"as can happen without appendfsync always; "+
 			"this member discards its copy and fetches the leader's", "error", err)
 		gs.reopenMember(s, replica.Discard)
-	case errors.Is(err, shardgroup.ErrDiverged), errors.Is(err, replica.ErrRolledBack):
+	case errors.Is(err, verify.ErrDiverged), errors.Is(err, replica.ErrRolledBack):
 		note := identity.Note{Cause: identity.Diverged, Group: s.group, Reason: err.Error()}
 		if err := gs.identity.WriteNote(note); err != nil {
 			gs.log.Error("it could not be noted that this node's state is wrong: "+

@@ -10,7 +10,7 @@ import (
 )
 
 // BenchmarkApply is a member that applies entries of one SET each as fast as it can, in a state of
-// a million keys, with and without samples.
+// a million keys.
 func BenchmarkApply(b *testing.B) {
 	table, err := command.NewTable(command.Specs(), nil)
 	if err != nil {
@@ -40,13 +40,7 @@ func BenchmarkApply(b *testing.B) {
 		}
 		apply(keys...)
 	}
-	for name, last := range map[string]time.Time{"with": {},
-		"without": time.Now().Add(24 * time.Hour)} {
-		b.Run(name, func(b *testing.B) {
-			m.samples.last = last
-			for b.Loop() {
-				apply("key:1")
-			}
-		})
+	for b.Loop() {
+		apply("key:1")
 	}
 }

@@ -1,85 +1,25 @@
 package shardgroup
 
 import (
+	"context"
+	"encoding/binary"
 	"errors"
-	"reflect"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/verify"
 )
-
-func TestJudge(t *testing.T) {
-	at := func(index, state uint64) fsm.Sample {
-		return fsm.Sample{Index: index, Log: 1, State: state}
-	}
-	list := func(s ...fsm.Sample) []fsm.Sample { return s }
-	three := []string{"a", "b", "c"}
-	for _, c := range []struct {
-		name     string
-		data     []string
-		seen     map[string][]fsm.Sample
-		compared uint64
-		index    uint64
-		wrong    []string
-	}{
-		{"nobody answered", three, map[string][]fsm.Sample{"a": list(at(5, 1))}, 0, 0, nil},
-		{"no entry in common", three, map[string][]fsm.Sample{"a": list(at(5, 1)),
-			"b": list(at(6, 1))}, 0, 0, nil},
-		{"all alike", three, map[string][]fsm.Sample{"a": list(at(5, 1), at(6, 2)),
-			"b": list(at(5, 1), at(6, 2)), "c": list(at(5, 1))}, 6, 0, nil},
-		{"one of three is wrong", three,
-			map[string][]fsm.Sample{"a": list(at(5, 1)), "b": list(at(5, 2)), "c": list(at(5, 1))},
-			5, 5, []string{"b"}},
-		{"one lags, two differ: nobody can tell", three,
-			map[string][]fsm.Sample{"a": list(at(5, 1)), "b": list(at(5, 2)), "c": list(at(4, 1))},
-			5, 5, nil},
-		{"three differ", three, map[string][]fsm.Sample{"a": list(at(5, 1)), "b": list(at(5, 2)),
-			"c": list(at(5, 3))}, 5, 5, nil},
-		{"one of two: nobody can tell", []string{"a", "b"},
-			map[string][]fsm.Sample{"a": list(at(5, 1)), "b": list(at(5, 2))}, 5, 5, nil},
-		{"two of four: nobody can tell", []string{"a", "b", "c", "d"}, map[string][]fsm.Sample{
-			"a": list(at(5, 1)), "b": list(at(5, 2)), "c": list(at(5, 1)), "d": list(at(5, 2))}, 5,
-			5, nil},
-		{"the first difference counts", three, map[string][]fsm.Sample{
-			"a": list(at(5, 1), at(6, 1), at(7, 1)), "b": list(at(5, 1), at(6, 2), at(7, 2)),
-			"c": list(at(6, 1), at(7, 3))}, 7, 6, []string{"b"}},
-		{"the logs differ", three, map[string][]fsm.Sample{"a": list(at(5, 1)), "b": list(at(5, 1)),
-			"c": list(fsm.Sample{Index: 5, Log: 2, State: 1})}, 5, 5, []string{"c"}},
-	} {
-		v := compareSamples(c.data, c.seen)
-		if v.compared != c.compared || v.index != c.index || !reflect.DeepEqual(v.wrong, c.wrong) {
-			t.Errorf("%s: %+v", c.name, v)
-		}
-	}
-}
-
-func TestSamplesTravel(t *testing.T) {
-	want := []fsm.Sample{{Index: 1, Log: 2, State: 3}, {Index: 1 << 60, Log: 1 << 63, State: 7}}
-	got, err := decodeSamples(encodeSamples(want))
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("%v %v", got, err)
-	}
-	other := encodeSamples(want)
-	other[0]++
-	if got, err := decodeSamples(append(other, 1, 2, 3)); err != nil || len(got) != 0 {
-		t.Errorf("samples of another version: %v %v", got, err)
-	}
-	for _, bad := range [][]byte{nil, encodeSamples(want)[:20]} {
-		if _, err := decodeSamples(bad); err == nil {
-			t.Errorf("% x was taken", bad)
-		}
-	}
-}
 
 // noticed waits until a member stops because its state differs.
 func (g *trio) noticed(s *testMember, limit time.Duration) {
 	g.t.Helper()
 	began := time.Now()
 	g.until("the damage is noticed", func() bool { return len(s.failed) > 0 })
-	if err := <-s.failed; !errors.Is(err, ErrDiverged) {
+	if err := <-s.failed; !errors.Is(err, verify.ErrDiverged) {
 		g.t.Errorf("%s: %v", s.node, err)
 	}
 	if took := time.Since(began); took > limit {
@@ -206,4 +146,65 @@ func TestIdlePace(t *testing.T) {
 		}
 		p.done(index + 1)
 	}
+}
+
+// A member that a snapshot took past an entry says so at once, and Verify chooses another entry.
+func TestVerifyOfAMemberThatMissed(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l := g.leader()
+		f := g.followers()[0]
+		serveDigest := f.verifier.Handlers()["digest"]
+		index := l.replica.AppliedIndex() // applied, and no digest was asked for there
+		if !f.member.waitApplied(index, t.Context().Done()) {
+			t.Fatal("the follower has not applied")
+		}
+		began := time.Now()
+		body, err := serveDigest(t.Context(), bus.Identity{},
+			binary.BigEndian.AppendUint64(nil, index))
+		if err != nil || len(body) != 0 || time.Since(began) != 0 {
+			t.Errorf("%q, %v after %v", body, err, time.Since(began))
+		}
+		for _, misses := range []int{0, 1, 2, verify.Attempts} {
+			asked := 0
+			f.bus.Handle(f.method("digest"),
+				func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
+					if asked++; asked <= misses {
+						return nil, nil
+					}
+					return serveDigest(ctx, from, body)
+				})
+			results, err := l.Verify(t.Context())
+			if err != nil || len(results) != 3 || asked != min(misses+1, verify.Attempts) {
+				t.Fatalf("%d misses: %+v, %v, asked %d times", misses, results, err, asked)
+			}
+			for _, d := range results {
+				want := ""
+				if d.Node == f.node && misses == verify.Attempts {
+					want = verify.ErrMissed.Error()
+				}
+				if d.Err != want || d.Index != results[0].Index || want == "" &&
+					d.Sum != results[0].Sum {
+					t.Errorf("%d misses: %+v", misses, d)
+				}
+			}
+		}
+	})
+}
+
+// Verify holds the state lock while it waits for its entry, so that wait has a limit.
+func TestVerifyOfAnEntryThatHangs(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, resume := g.leader(), make(chan struct{})
+		g.fill(1)
+		g.applied()
+		synctest.Wait()
+		hang := func(*testMember) { <-resume }
+		g.applying.Store(&hang)
+		defer close(resume)
+		ctx, cancel := context.WithTimeout(context.Background(), 3*l.opt.RequestTimeout)
+		defer cancel()
+		if _, err := l.Verify(ctx); err == nil || ctx.Err() != nil {
+			t.Errorf("it ends with %v; its caller's context: %v", err, ctx.Err())
+		}
+	})
 }

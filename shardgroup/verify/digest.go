@@ -1,4 +1,4 @@
-package shardgroup
+package verify
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
-	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -23,21 +22,21 @@ const (
 	maxDigests = 16
 	// digestTimeout bounds the computation of one digest.
 	digestTimeout = 30 * time.Second
-	// verifyAttempts bounds how often Verify chooses another entry.
-	verifyAttempts = 3
+	// Attempts bounds how often Verify chooses another entry.
+	Attempts = 3
 )
 
 var (
 	// errDigestLate is returned when a digest is not known in time.
 	errDigestLate = errors.New("the digest did not arrive in time")
-	// errDigestMissed is returned by a member that never was in the state in question: a
+	// ErrMissed is returned by a member that never was in the state in question: a
 	// snapshot took it past that entry.
-	errDigestMissed = errors.New("a snapshot took the member past that entry")
+	ErrMissed = errors.New("a snapshot took the member past that entry")
 )
 
-// digests computes the digest of the state at chosen entries in the background, and remembers the
+// Digests computes the digest of the state at chosen entries in the background, and remembers the
 // latest results.
-type digests struct {
+type Digests struct {
 	wg sync.WaitGroup
 
 	mu      sync.Mutex              // guards what follows
@@ -51,8 +50,8 @@ type digestState struct {
 	sum  uint64
 }
 
-// announce says, before the entry at index counts as applied, that its digest will be computed.
-func (d *digests) announce(index uint64) {
+// Announce says, before the entry at index counts as applied, that its digest will be computed.
+func (d *Digests) Announce(index uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.results == nil {
@@ -65,8 +64,8 @@ func (d *digests) announce(index uint64) {
 	}
 }
 
-// start computes the digest of f, the state at an index that is announced, and releases f.
-func (d *digests) start(index uint64, f *fsm.Frozen) {
+// Start computes the digest of f, the state at an index that is announced, and releases f.
+func (d *Digests) Start(index uint64, f *fsm.Frozen) {
 	s := d.at(index)
 	d.wg.Go(func() {
 		s.sum = f.Digest()
@@ -75,17 +74,20 @@ func (d *digests) start(index uint64, f *fsm.Frozen) {
 	})
 }
 
-func (d *digests) at(index uint64) *digestState {
+// Wait returns when no digest is being computed.
+func (d *Digests) Wait() { d.wg.Wait() }
+
+func (d *Digests) at(index uint64) *digestState {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.results[index]
 }
 
 // wait returns the digest at the index of an entry that is applied, when it is known.
-func (d *digests) wait(index uint64, stop <-chan struct{}) (uint64, error) {
+func (d *Digests) wait(index uint64, stop <-chan struct{}) (uint64, error) {
 	s := d.at(index)
 	if s == nil {
-		return 0, errDigestMissed
+		return 0, ErrMissed
 	}
 	select {
 	case <-s.done:
@@ -105,51 +107,48 @@ type Digest struct {
 
 // Verify has every data member compute the digest of its state after the same entry. Where a
 // snapshot takes a member past that entry another one is chosen, a few times.
-func (g *Group) Verify(ctx context.Context) (results []Digest, err error) {
-	for range verifyAttempts {
+func (v *Verifier) Verify(ctx context.Context) (results []Digest, err error) {
+	for range Attempts {
 		var missed bool
-		if results, missed, err = g.verifyOnce(ctx); err != nil || !missed {
+		if results, missed, err = v.verifyOnce(ctx); err != nil || !missed {
 			break
 		}
 	}
 	return results, err
 }
 
-func (g *Group) verifyOnce(ctx context.Context) (results []Digest, missed bool, err error) {
-	if !g.Leading() {
-		return nil, false, ErrNotLeading
-	}
-	index, err := g.proposeDigest(ctx)
+func (v *Verifier) verifyOnce(ctx context.Context) (results []Digest, missed bool, err error) {
+	index, err := v.ProposeDigest(ctx)
 	if err != nil {
 		return nil, false, err
 	}
-	w, ok := plan.Want(g.topology.Map(), g.opt.ID)
-	if !ok {
-		return nil, false, ErrNotLeading
+	data := v.DataMembers()
+	if len(data) == 0 {
+		return nil, false, errNoMembers
 	}
-	for _, id := range w.Data {
-		d, err := g.digestOf(ctx, id, index)
-		missed = missed || errors.Is(err, errDigestMissed)
+	for _, id := range data {
+		d, err := v.digestOf(ctx, id, index)
+		missed = missed || errors.Is(err, ErrMissed)
 		results = append(results, d)
 	}
 	return results, missed, nil
 }
 
 // digestOf fetches one member's digest. An error is also recorded in Digest.Err.
-func (g *Group) digestOf(ctx context.Context, serverID string, index uint64) (Digest, error) {
+func (v *Verifier) digestOf(ctx context.Context, serverID string, index uint64) (Digest, error) {
 	d := Digest{Node: slotmap.NodeOf(serverID), Index: index}
 	ask := binary.BigEndian.AppendUint64(nil, index)
 	var body []byte
 	var err error
-	if serverID == g.opt.ServerID {
-		body, err = g.serveDigest(ctx, bus.Identity{}, ask)
+	if serverID == v.Self {
+		body, err = v.serveDigest(ctx, bus.Identity{}, ask)
 	} else {
-		body, err = g.call(ctx, serverID, "digest", ask)
+		body, err = v.Call(ctx, serverID, digestMethod, ask)
 	}
 	switch {
 	case err != nil:
 	case len(body) == 0:
-		err = errDigestMissed
+		err = ErrMissed
 	case len(body) != 8:
 		err = errors.New("malformed answer")
 	default:
@@ -163,19 +162,19 @@ func (g *Group) digestOf(ctx context.Context, serverID string, index uint64) (Di
 
 // serveDigest answers with the digest after the entry at the given index, or with nothing if this
 // member missed it.
-func (g *Group) serveDigest(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
-	if g.member == nil || len(body) != 8 {
-		return nil, ErrNotOwned
+func (v *Verifier) serveDigest(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+	if len(body) != 8 {
+		return nil, errRefused
 	}
 	ctx, cancel := context.WithTimeout(ctx, digestTimeout)
 	defer cancel()
 	index := binary.BigEndian.Uint64(body)
-	if !g.member.waitApplied(index, ctx.Done()) {
+	if !v.WaitApplied(index, ctx.Done()) {
 		return nil, errDigestLate
 	}
-	sum, err := g.member.digests.wait(index, ctx.Done())
+	sum, err := v.Digests.wait(index, ctx.Done())
 	switch {
-	case errors.Is(err, errDigestMissed):
+	case errors.Is(err, ErrMissed):
 		return nil, nil
 	case err != nil:
 		return nil, err
@@ -184,8 +183,8 @@ func (g *Group) serveDigest(ctx context.Context, _ bus.Identity, body []byte) ([
 }
 
 // serveVerify runs Verify for another node.
-func (g *Group) serveVerify(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {
-	results, err := g.Verify(ctx)
+func (v *Verifier) serveVerify(ctx context.Context, _ bus.Identity, _ []byte) ([]byte, error) {
+	results, err := v.Verify(ctx)
 	if err != nil {
 		return nil, err
 	}
