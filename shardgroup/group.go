@@ -17,6 +17,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/shardgroup/verify"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -43,7 +44,7 @@ type Deps struct {
 	Room     func() int64       // see persistence.SpaceReporter
 	Fail     func(error)        // called when the group can no longer be trusted: the node must stop
 	Applying func(entry []byte) // for tests: called before each entry is applied; may be nil
-	Probe    MigrationProbe     // for tests; may be nil
+	Probe    migrate.Probe      // for tests; may be nil
 
 	LeaseClock func() time.Time // see replica.Deps
 
@@ -95,9 +96,7 @@ type Group struct {
 	truncation *truncation
 	witness    *witnessRole     // nil on a data member
 	verifier   *verify.Verifier // nil on a witness
-
-	arrivals   arrivals
-	departures departures
+	mover      *migrate.Mover   // likewise
 
 	keepExpired atomic.Bool // see SetActiveExpire
 }
@@ -165,7 +164,7 @@ func Open(d Deps, o Options) (*Group, error) {
 
 // newGroup connects the parts of a member. It starts nothing.
 func newGroup(d Deps, o Options, seed [32]byte) *Group {
-	g := &Group{dep: d, clock: newClock(o.Clock), arrivals: arrivals{turn: make(chan struct{}, 1)}}
+	g := &Group{dep: d, clock: newClock(o.Clock)}
 	g.base = base{opt: o, log: d.Logger.With("group", short(o.ID)), bus: d.Bus,
 		topology: d.Topology, stop: make(chan struct{})}
 	b, id, countLong := &g.base, binary.LittleEndian.Uint64(seed[:8]), d.CountLong
@@ -200,7 +199,7 @@ func newGroup(d Deps, o Options, seed [32]byte) *Group {
 	g.member.requeue, g.member.resubmit, g.member.newest = g.requeue, g.resubmit, o.Newest
 	g.member.panics.log, g.member.applying = g.log, d.Applying
 	g.member.makeSpace = g.space.makeSpaceToCompact
-	g.verifier = g.newVerifier()
+	g.verifier, g.mover = g.newVerifier(), g.newMover()
 	return g
 }
 

@@ -17,7 +17,7 @@ import (
 // What a leader does besides committing requests. A data member that is elected first proposes an
 // entry of its own term, and serves no client before that is applied. Then it does its duties
 // in turn, until its term ends: it advances the group's time (tick), ends the waits of lost clients
-// (waits.go), makes the gates follow the map (gates.go), moves slots (migrate.go), evicts keys
+// (waits.go), makes the gates follow the map (gates.go), moves slots (package migrate), evicts keys
 // (evict.go), changes the members (members.go), reports itself to the metadata group, looks at the
 // disks (space.go) and compares states (comparing.go). A witness that is elected hands over instead
 // (witness_role.go).
@@ -66,8 +66,8 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 	r := &leaderTerm{g: g, term: term}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	g.departures.begin()
-	defer g.departures.end()
+	g.mover.BeginTerm()
+	defer g.mover.EndTerm()
 	defer r.wg.Wait()
 	defer cancel()
 	g.timekeeper.beginClock()
@@ -172,9 +172,9 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	r.tick(ctx, m)
 	r.advanceSafe(ctx)
 	r.endLostWaits()
-	if r.salvageStages(ctx, m) {
+	if g.mover.SalvageStages(ctx, m) {
 		r.gates(ctx, m)
-		r.migrations(ctx, m)
+		r.change(ctx, &r.calls.migrations, g.mover.Advance(ctx, m, &r.wg)...)
 	}
 	r.evict(ctx)
 	r.members(ctx, m)
@@ -238,7 +238,7 @@ func (g *Group) expireKept(ctx context.Context) {
 }
 
 // keepsExpired reports whether no tick may delete anything now.
-func (g *Group) keepsExpired() bool { return g.keepExpired.Load() || g.departures.ticksSuspended() }
+func (g *Group) keepsExpired() bool { return g.keepExpired.Load() || g.mover.TicksSuspended() }
 
 // proposeExtraTicks goes on while expired keys are left, and the keys take more memory than when
 // ticks last kept up: clients may add expiring keys faster than one tick a round deletes them. Keys

@@ -10,6 +10,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -21,7 +22,7 @@ type proposer struct {
 	id        uint64 // see Group.Proposer
 	clock     *clock
 	nodes     func() keyspace.NodeLimits // see Deps.Nodes
-	probe     MigrationProbe
+	probe     migrate.Probe
 	seq       atomic.Uint64
 	stateLock stateLock
 
@@ -93,11 +94,11 @@ func (p *proposer) proposeGates(ctx context.Context, changes []fsm.GateChange) e
 		return errScriptsRun
 	}
 	defer p.stateLock.unlock()
-	before, after := gateSteps(changes)
-	p.at(before)
+	before, after := migrate.GateSteps(changes)
+	migrate.Tell(p.probe, before)
 	h := p.header(fsm.KindGates, p.seq.Add(1))
 	err := p.proposeAndWait(ctx, "gates", fsm.EncodeGates(h, changes))
-	p.at(after)
+	migrate.Tell(p.probe, after)
 	return err
 }
 
@@ -106,14 +107,14 @@ func (p *proposer) proposeStage(ctx context.Context, c *fsm.StageChange) error {
 		return errScriptsRun
 	}
 	defer p.stateLock.unlock()
-	before, after := stageSteps(c.Step)
-	p.at(before)
+	before, after := migrate.StageSteps(c.Step)
+	migrate.Tell(p.probe, before)
 	if err := ctx.Err(); err != nil {
 		return err // the term has ended, and this member may lead in another one by now
 	}
 	data := fsm.EncodeStage(p.header(fsm.KindStage, p.seq.Add(1)), c)
 	err := p.proposeAndWait(ctx, "stage", data)
-	p.at(after)
+	migrate.Tell(p.probe, after)
 	return err
 }
 
@@ -134,11 +135,4 @@ func (p *proposer) proposeDigest(ctx context.Context) (index uint64, err error) 
 		return 0, fmt.Errorf("proposing the digest: %w", err)
 	}
 	return prop.Index(), nil
-}
-
-// at tells the probe of a step; "" is none.
-func (p *proposer) at(s MigrationStep) {
-	if p.probe != nil && s != "" {
-		p.probe.At(s)
-	}
 }

@@ -26,7 +26,6 @@ func (g *Group) handlers() map[string]bus.Handler {
 		clockMethod:   g.timekeeper.serveClock,
 		durableMethod: g.truncation.serveDurable,
 		syncMethod:    g.serveSync,
-		exportMethod:  g.serveExport,
 		prepareMethod: g.servePrepare,
 		commitsMethod: g.transfers.serveCommits,
 
@@ -34,6 +33,7 @@ func (g *Group) handlers() map[string]bus.Handler {
 	}
 	if g.member != nil {
 		maps.Copy(all, g.verifier.Handlers())
+		all[exportMethod] = g.mover.ServeExport
 	}
 	return all
 }

@@ -2,6 +2,7 @@ package shardgroup
 
 import (
 	"context"
+	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -55,4 +56,10 @@ func SlotSteps(machine *fsm.Machine) (steps []slotmap.SlotStep) {
 		last.Slots = appendSlot(last.Slots, slot)
 	}
 	return steps
+}
+
+// HasCompleteStage reports whether the machine has a complete stage: all keys of slots that the
+// group owns or is about to own, which it may not serve yet.
+func HasCompleteStage(m *fsm.Machine) bool {
+	return slices.ContainsFunc(m.Stages(), func(s fsm.StageInfo) bool { return s.Handoff != 0 })
 }

@@ -10,7 +10,7 @@ import (
 	"os"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
-	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 )
 
 // failpointsVariable names an environment variable of tests: the TCP address at which a test
@@ -25,7 +25,7 @@ func withFailpoints(deps node.Deps, port int) node.Deps {
 	return deps
 }
 
-// failpoints is a shardgroup.MigrationProbe that lets a test in another process pause a migration
+// failpoints is a migrate.Probe that lets a test in another process pause a migration
 // at each step.
 type failpoints struct {
 	test string // its address
@@ -34,7 +34,7 @@ type failpoints struct {
 
 // At sends the test a line with the port and the step, and waits until the test closes the
 // connection. The test may kill this process or another one meanwhile.
-func (f failpoints) At(step shardgroup.MigrationStep) {
+func (f failpoints) At(step migrate.Step) {
 	conn, err := net.Dial("tcp", f.test)
 	if err != nil {
 		return // the test is over

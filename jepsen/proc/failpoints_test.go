@@ -17,7 +17,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/resp/client"
-	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 )
 
 // Kill -9 at the steps of a migration. The servers are built with the tag failpoints: each tells
@@ -48,21 +48,21 @@ const (
 // round is one migration with one kill.
 type round struct {
 	victim victim
-	step   shardgroup.MigrationStep
+	step   migrate.Step
 }
 
 // rounds are every victim at every step in the long form, and otherwise a few.
 func rounds() (all []round) {
 	if !tier.Long() {
 		return []round{
-			{sourceLeader, shardgroup.StepReleased},
-			{targetLeader, shardgroup.StepFinished},
-			{metadataLeader, shardgroup.StepFinish},
-			{reshardClient, shardgroup.StepStaged},
+			{sourceLeader, migrate.StepReleased},
+			{targetLeader, migrate.StepFinished},
+			{metadataLeader, migrate.StepFinish},
+			{reshardClient, migrate.StepStaged},
 		}
 	}
 	for _, v := range []victim{sourceLeader, targetLeader, metadataLeader, reshardClient} {
-		for _, step := range shardgroup.MigrationSteps() {
+		for _, step := range migrate.Steps() {
 			all = append(all, round{v, step})
 		}
 	}
@@ -99,7 +99,7 @@ type migrations struct {
 // trap asks for a step to be held when a member of a group takes it. The group matters: the last
 // steps of the round before may come late, but they come from the other group.
 type trap struct {
-	step    shardgroup.MigrationStep
+	step    migrate.Step
 	group   int
 	reached chan heldStep
 }
@@ -173,10 +173,10 @@ func (m *migrations) serveStep(conn net.Conn) {
 }
 
 // groupTaking returns the group whose leader takes a step.
-func (m *migrations) groupTaking(step shardgroup.MigrationStep) int {
+func (m *migrations) groupTaking(step migrate.Step) int {
 	switch step {
-	case shardgroup.StepRead, shardgroup.StepAnswer, shardgroup.StepRelease, shardgroup.StepReleased,
-		shardgroup.StepCounted, shardgroup.StepDelete, shardgroup.StepDeleted:
+	case migrate.StepRead, migrate.StepAnswer, migrate.StepRelease, migrate.StepReleased,
+		migrate.StepCounted, migrate.StepDelete, migrate.StepDeleted:
 		return m.from
 	}
 	return m.to

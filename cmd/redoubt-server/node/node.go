@@ -52,6 +52,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -82,7 +83,7 @@ type Deps struct {
 	Applying func(entry []byte)
 
 	// Probe is for tests: it takes part in the migrations from and to this node's group.
-	Probe shardgroup.MigrationProbe
+	Probe migrate.Probe
 }
 
 // Node is one running Redoubt process.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
-	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -56,8 +56,8 @@ func TestImpatientMeetBehindForget(t *testing.T) {
 func TestImpatientCancelTooLate(t *testing.T) {
 	simtest.WithDelays(t, func(t *testing.T, c *sim.Cluster, id func(int) string) {
 		var cancelled atomic.Bool
-		at := func(s shardgroup.MigrationStep) {
-			if s == shardgroup.StepFinish {
+		at := func(s migrate.Step) {
+			if s == migrate.StepFinish {
 				time.AfterFunc(3*time.Millisecond, func() {
 					cancelled.Store(c.Call(0, "CLUSTER", "CANCELSLOTMIGRATIONS").Err == nil)
 				})

@@ -17,7 +17,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 	"github.com/redoubtdb/redoubt/resp/client"
-	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -254,8 +254,8 @@ func TestSlotsReturnBehindACutLink(t *testing.T) {
 		c.Net.CutBoth(c.Name(leader), c.Name(from))
 		defer c.Net.HealAll()
 		var handed atomic.Bool
-		at := func(s shardgroup.MigrationStep) {
-			if s == shardgroup.StepHanded {
+		at := func(s migrate.Step) {
+			if s == migrate.StepHanded {
 				handed.Store(true)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/persistence"
-	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -66,11 +66,11 @@ func TestDeathsDuringMigrations(t *testing.T) {
 
 // migrationSteps are the steps that a test takes: in a long run all, otherwise every so many, from
 // one on.
-func migrationSteps(first, every int) (some []shardgroup.MigrationStep) {
+func migrationSteps(first, every int) (some []migrate.Step) {
 	if tier.Long() {
-		return shardgroup.MigrationSteps()
+		return migrate.Steps()
 	}
-	for i, s := range shardgroup.MigrationSteps() {
+	for i, s := range migrate.Steps() {
 		if i%every == first {
 			some = append(some, s)
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 	"github.com/redoubtdb/redoubt/resp/client"
-	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -53,8 +53,8 @@ func TestFlushDuringAMigration(t *testing.T) {
 			from, to := c.Master(simtest.MovingSlots().Start), simtest.OtherMaster(c)
 			simtest.Do(t, c, from, "SET", key, "x")
 			var flushed atomic.Bool
-			at := func(s shardgroup.MigrationStep) {
-				if s != shardgroup.StepCounted || !flushed.CompareAndSwap(false, true) {
+			at := func(s migrate.Step) {
+				if s != migrate.StepCounted || !flushed.CompareAndSwap(false, true) {
 					return
 				}
 				order := []int{from, to}

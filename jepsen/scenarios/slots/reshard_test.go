@@ -14,7 +14,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/nemesis"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
-	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -66,7 +66,7 @@ func TestClientDiesDuringMigrations(t *testing.T) {
 			from, to, slots := reshardable(c)
 			target := sim.GroupOf(c, to)
 			var dead atomic.Bool
-			at := func(s shardgroup.MigrationStep) {
+			at := func(s migrate.Step) {
 				if s == step {
 					dead.Store(true)
 				}

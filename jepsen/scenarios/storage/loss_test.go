@@ -13,7 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
-	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 )
 
 // With appendfsync no a loss of power takes acknowledged writes along. That is what the
@@ -197,7 +197,7 @@ func TestPowerFailsDuringMigrations(t *testing.T) {
 			write(strconv.Itoa(i))
 		}
 		masters := &sim.Owners{Leaders: make(map[node.Leadership]string)}
-		steps := []shardgroup.MigrationStep{shardgroup.StepDeleted, shardgroup.StepOpened}
+		steps := []migrate.Step{migrate.StepDeleted, migrate.StepOpened}
 		for round := range 10 {
 			for range later {
 				write("filler")

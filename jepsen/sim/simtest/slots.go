@@ -9,19 +9,19 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/resp/client"
-	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Strike begins a migration and kills hosts at a step of it.
 func Strike(
-	t *testing.T, c *sim.Cluster, step shardgroup.MigrationStep, victims []int,
+	t *testing.T, c *sim.Cluster, step migrate.Step, victims []int,
 ) (before []*slotmap.Migration) {
 	t.Helper()
 	var seen, done atomic.Bool // seen: what comes is a step of this migration, not of the last one
 	hit := make(chan struct{})
-	at := func(s shardgroup.MigrationStep) {
-		if s == shardgroup.StepSeen {
+	at := func(s migrate.Step) {
+		if s == migrate.StepSeen {
 			seen.Store(true)
 		}
 		if s == step && seen.Load() && done.CompareAndSwap(false, true) {

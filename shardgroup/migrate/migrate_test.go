@@ -1,4 +1,4 @@
-package shardgroup
+package migrate
 
 import (
 	"bytes"
@@ -226,19 +226,19 @@ func TestLongAnswersComeInPortions(t *testing.T) {
 func TestStandingMigrationsDoNotFillTheLog(t *testing.T) {
 	t.Parallel()
 	var lines bytes.Buffer
-	a := &arrival{id: "m", g: &Group{log: slog.New(slog.NewTextHandler(&lines, nil))}}
-	a.g.arrivals.all = map[string]*arrival{"m": a}
+	a := &arrival{id: "m", mv: New(Deps{Log: slog.New(slog.NewTextHandler(&lines, nil))})}
+	a.mv.arrivals.all = map[string]*arrival{"m": a}
 	for range 100 {
 		a.note(errors.New("the source has no leader"))
 	}
 	if n := strings.Count(lines.String(), "\n"); n != 1 {
 		t.Errorf("the log has %d lines", n)
 	}
-	if p, ok := a.g.MigrationProgress("m"); !ok || p.Problem != "the source has no leader" {
+	if p, ok := a.mv.ProgressOf("m"); !ok || p.Problem != "the source has no leader" {
 		t.Errorf("it shows %+v, %v", p, ok)
 	}
 	a.note(nil)
-	if p, _ := a.g.MigrationProgress("m"); p.Problem != "" {
+	if p, _ := a.mv.ProgressOf("m"); p.Problem != "" {
 		t.Errorf("it shows %+v when it goes on", p)
 	}
 }
@@ -335,10 +335,10 @@ func TestOtherKeysGiveWay(t *testing.T) {
 	const here, there = slotmap.GroupID("here"), slotmap.GroupID("there")
 	slot := []slotmap.Range{{Start: 5, End: 5}}
 	m := slotmap.NewMap("c", slotmap.Node{ID: "1", Incarnation: "i"}, slotmap.Group{ID: there})
-	m = mustApply(t, m, slotmap.AssignSlots(there, slot))
-	m = mustApply(t, m,
+	m = applied(t, m, slotmap.AssignSlots(there, slot))
+	m = applied(t, m,
 		slotmap.AddNode(slotmap.Node{ID: "2", Incarnation: "i"}, slotmap.Group{ID: here}, nil, 0, 0))
-	gates := gateTable{}
+	gates := openGates{}
 	check := func(when string, want bool) {
 		t.Helper()
 		if got := otherHandoverActive(m, here, gates, "another"); got != want {
@@ -348,109 +348,26 @@ func TestOtherKeysGiveWay(t *testing.T) {
 			t.Errorf("%s: the migration itself gives way, or those to its source", when)
 		}
 	}
-	m = mustApply(t, m,
+	m = applied(t, m,
 		slotmap.BeginMigrations(slotmap.Migration{ID: "m", Slots: slot, From: there, To: here}))
 	check("copying", false)
-	m = mustApply(t, m, slotmap.ReleaseMigration("m", 0, 0))
+	m = applied(t, m, slotmap.ReleaseMigration("m", 0, 0))
 	check("released", true)
-	m = mustApply(t, m, slotmap.FinishMigration("m", m.Migration("m").Handoff, 0))
+	m = applied(t, m, slotmap.FinishMigration("m", m.Migration("m").Handoff, 0))
 	check("not served yet", true)
-	gates[5] = struct {
-		gate  fsm.Gate
-		epoch uint64
-	}{fsm.GateOwned, m.SlotEpoch(5)}
+	gates[5] = m.SlotEpoch(5)
 	check("served", false)
 }
 
-// MigrationSteps has each step that is declared.
+// Steps has each step that is declared.
 func TestMigrationStepsAreListed(t *testing.T) {
-	source, err := os.ReadFile("migrate_steps.go")
+	source, err := os.ReadFile("steps.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := bytes.Count(source, []byte(` MigrationStep = "`)); n != len(MigrationSteps()) {
-		t.Errorf("%d steps are declared, and %d listed", n, len(MigrationSteps()))
+	if n := bytes.Count(source, []byte(` Step = "`)); n != len(Steps()) {
+		t.Errorf("%d steps are declared, and %d listed", n, len(Steps()))
 	}
-}
-
-// A script keeps the entry from the log that completes a stage whose end was lost (TAKEOVER). The
-// slots are not opened without it, and what empties another database meanwhile takes no key along.
-func TestSlotsWaitForTheirSalvagedKeys(t *testing.T) {
-	const key = "06S" // its slot is 0
-	slots := []slotmap.Range{{}}
-	inBubble(t, "a", func(t *testing.T, g *trio) {
-		source := slotmap.GroupID("of b")
-		for _, c := range []slotmap.Change{
-			slotmap.AddNode(slotmap.Node{ID: "b", Incarnation: "1"}, slotmap.Group{ID: source}, nil, 0, 0),
-			slotmap.BeginHandoff(slots, source),
-		} {
-			if _, err := g.Change(t.Context(), c); err != nil {
-				t.Fatal(err)
-			}
-		}
-		g.until("the slot is the source's", func() bool { return g.Map().Owner(0) == source })
-		m := mustApply(t, g.Map(), slotmap.BeginMigrations(
-			slotmap.Migration{ID: "m", From: source, To: testGroup, Slots: slots}))
-		m = mustApply(t, m, slotmap.ReleaseMigration("m", 0, 1))
-		m = mustApply(t, m, slotmap.FinishMigration("m", m.Migration("m").Handoff, 1))
-
-		c, l := newCopied(t), g.leader()
-		c.run("SET", key, "here")
-		for _, s := range []fsm.StageChange{
-			{Step: fsm.StageBegin, Version: m.Version, Slots: slots},
-			{Step: fsm.StagePiece, Number: 1, Keys: c.ask(exportRequest{Number: 1}).keys},
-		} {
-			s.Migration, s.Copying = "m", c.copying
-			if err := l.proposeStage(t.Context(), &s); err != nil {
-				t.Fatal(err)
-			}
-		}
-		l.stateLock <- struct{}{}
-		g.mu.Lock()
-		g.topology = m
-		g.mu.Unlock()
-		g.until("the stage is to be completed", func() bool { return g.log.count("MAY BE LOST") > 0 })
-		flush := g.op("FLUSHDB")
-		flush.Database = 1
-		if got, err := g.doOp(l, flush); got != "+OK\r\n" {
-			t.Fatalf("FLUSHDB answers %q, %v", got, err)
-		}
-		time.Sleep(l.opt.RequestTimeout + time.Millisecond)
-		l.stateLock.unlock()
-		g.until("the slot is open", func() bool {
-			gate, _ := l.Machine().Gate(0)
-			return gate == fsm.GateOwned
-		})
-		if got, err := g.do("GET " + key); got != "$4\r\nhere\r\n" {
-			t.Errorf("the key is %q, %v", got, err)
-		}
-	})
-}
-
-// A leader decides to drop a stage, and waits for the state lock until its term has ended. When it
-// gets the lock it may lead again, and the stage may be all that is left of the keys.
-func TestStepOfAnEndedTermIsNotProposed(t *testing.T) {
-	inBubble(t, "a", func(t *testing.T, g *trio) {
-		l := g.leader()
-		s := fsm.StageChange{
-			Step: fsm.StageBegin, Migration: "m", Copying: 1, Version: g.Map().Version + 100,
-		}
-		if err := l.proposeStage(t.Context(), &s); err != nil {
-			t.Fatal(err)
-		}
-		term, end := context.WithCancel(t.Context())
-		l.stateLock <- struct{}{}
-		s.Step = fsm.StageDrop
-		go func() { _ = l.proposeStage(term, &s) }()
-		synctest.Wait()
-		end()
-		l.stateLock.unlock()
-		synctest.Wait()
-		g.fill(1)
-		if _, ok := l.stage("m"); !ok {
-			t.Error("the stage is dropped")
-		}
-	})
 }
 
 // movesAll is a map in which all slots move from one group to another, and the first of them.
@@ -458,10 +375,10 @@ func movesAll(t *testing.T) (m *slotmap.Map, from slotmap.GroupID) {
 	from, to := slotmap.GroupID("from"), slotmap.GroupID("to")
 	slots := []slotmap.Range{{Start: 0, End: slotmap.SlotCount - 1}}
 	m = slotmap.NewMap("c", slotmap.Node{ID: "1", Incarnation: "i"}, slotmap.Group{ID: from})
-	m = mustApply(t, m, slotmap.AssignSlots(from, slots))
-	m = mustApply(t, m,
+	m = applied(t, m, slotmap.AssignSlots(from, slots))
+	m = applied(t, m,
 		slotmap.AddNode(slotmap.Node{ID: "2", Incarnation: "i"}, slotmap.Group{ID: to}, nil, 0, 0))
-	return mustApply(t, m,
+	return applied(t, m,
 		slotmap.BeginMigrations(slotmap.Migration{ID: "m", Slots: slots, From: from, To: to})), from
 }
 
@@ -470,7 +387,7 @@ func movesAll(t *testing.T) (m *slotmap.Map, from slotmap.GroupID) {
 func TestPausedMigrationForgetsChanges(t *testing.T) {
 	t.Parallel()
 	m, from := movesAll(t)
-	m = mustApply(t, m, slotmap.PauseMigration("m", true, 0))
+	m = applied(t, m, slotmap.PauseMigration("m", true, 0))
 
 	c := newCopied(t)
 	ds := departures{all: map[string]*departure{"m": c.departure}}
@@ -496,7 +413,7 @@ func TestLongPauseKeepsTheCopying(t *testing.T) {
 	c := newCopied(t)
 	ds := departures{all: map[string]*departure{"m": c.departure}}
 	c.used = time.Now().Add(-2 * exportIdle)
-	ds.tidy(mustApply(t, m, slotmap.PauseMigration("m", true, 0)), from)
+	ds.tidy(applied(t, m, slotmap.PauseMigration("m", true, 0)), from)
 	if ds.tidy(m, from); ds.all["m"] == nil {
 		t.Error("the copying has ended")
 	}
@@ -558,4 +475,18 @@ func TestFirstPieceShowsNoRate(t *testing.T) {
 			t.Errorf("at 1000 bytes in a second the rate is %d", rate)
 		}
 	})
+}
+
+// openGates has the epochs of open gates.
+type openGates map[uint16]uint64
+
+func (o openGates) Gate(slot uint16) (fsm.Gate, uint64) { return fsm.GateOwned, o[slot] }
+
+func applied(t *testing.T, m *slotmap.Map, c slotmap.Change) *slotmap.Map {
+	t.Helper()
+	next, err := m.Apply(c)
+	if err != nil {
+		t.Fatalf("%s: %v", c.Kind, err)
+	}
+	return next
 }

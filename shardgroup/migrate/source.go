@@ -1,4 +1,4 @@
-package shardgroup
+package migrate
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,7 +18,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// The source's side of a migration (migrate.go): a leader reads the keys of the slots and answers
+// The source's side of a migration (doc.go): a leader reads the keys of the slots and answers
 // with one piece after another. What it knows about that is in memory only. It keeps the latest
 // piece until the next one is asked for: the answer may have been lost.
 //
@@ -31,7 +32,6 @@ import (
 // and looks at it when it has all of them. If one is lost, it asks for the piece again.
 
 const (
-	exportMethod = "export"
 	// exportWait is how long a request waits for something to answer.
 	exportWait = 200 * time.Millisecond
 	// exportPoll is the polling interval of that wait.
@@ -151,20 +151,20 @@ type departure struct {
 	meter meter    // likewise
 }
 
-// serveExport answers with a piece.
-func (g *Group) serveExport(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+// ServeExport answers with a piece.
+func (mv *Mover) ServeExport(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
 	var r exportRequest
 	if err := json.Unmarshal(body, &r); err != nil {
 		return nil, fmt.Errorf("malformed request: %w", err)
 	}
-	if !g.Leading() {
-		return nil, ErrNotLeading
+	if !mv.Leading() {
+		return nil, errNotLeading
 	}
-	mig := g.awaitDeparture(ctx, r.Migration)
-	if mig == nil || mig.From != g.opt.ID {
+	mig := mv.awaitDeparture(ctx, r.Migration)
+	if mig == nil || mig.From != mv.Group {
 		return nil, errors.New("this group moves no such slots")
 	}
-	d, err := g.departures.get(g, mig, r.Instead)
+	d, err := mv.departures.get(mv, mig, r.Instead)
 	if err != nil {
 		return nil, err
 	}
@@ -172,22 +172,22 @@ func (g *Group) serveExport(ctx context.Context, _ bus.Identity, body []byte) ([
 		return d.more(&r)
 	}
 	if r.Handoff == 0 {
-		g.awaitGC(ctx)
+		mv.AwaitGC(ctx)
 	}
-	g.at(StepRead)
+	mv.at(StepRead)
 	answer, err := d.answer(ctx, &r)
 	if err != nil {
 		return nil, err
 	}
-	if g.at(StepAnswer); answer.Total != nil {
-		g.at(StepCounted)
+	if mv.at(StepAnswer); answer.Total != nil {
+		mv.at(StepCounted)
 	}
-	answer.Now, answer.Asked = g.now(), r.Now
-	answer.Keys = slotKeys(g.Machine(), mig.Slots)
+	answer.Now, answer.Asked = mv.Now(), r.Now
+	answer.Keys = slotKeys(mv.Machine(), mig.Slots)
 	if answer.Copying != r.Copying {
-		answer.Bytes = slotBytes(g.Machine(), mig.Slots)
+		answer.Bytes = slotBytes(mv.Machine(), mig.Slots)
 	}
-	g.departures.note(d, &r, answer)
+	mv.departures.note(d, &r, answer)
 	body, err = answer.encode()
 	if err != nil {
 		return nil, err
@@ -197,12 +197,12 @@ func (g *Group) serveExport(ctx context.Context, _ bus.Identity, body []byte) ([
 
 // awaitDeparture returns a migration whose keys may be read, nil if there is none. The target may
 // have heard of it first.
-func (g *Group) awaitDeparture(ctx context.Context, id string) *slotmap.Migration {
+func (mv *Mover) awaitDeparture(ctx context.Context, id string) *slotmap.Migration {
 	ctx, cancel := context.WithTimeout(ctx, exportWait)
 	defer cancel()
 	for {
-		changed := g.topology.Changed()
-		switch mig := g.topology.Map().Migration(id); {
+		changed := mv.Changed()
+		switch mig := mv.Map().Migration(id); {
 		case mig != nil && !mig.Phase.Active():
 			return nil
 		case mig != nil && mig.Phase != slotmap.MigrationQueued:
@@ -254,22 +254,22 @@ var errNotYetOurs = errors.New("these slots have not arrived here themselves yet
 
 // get returns the copying of a migration that is going on, or begins one.
 func (ds *departures) get(
-	g *Group, mig *slotmap.Migration, instead uint64,
+	mv *Mover, mig *slotmap.Migration, instead uint64,
 ) (*departure, error) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	if !ds.leading {
-		return nil, ErrNotLeading
+		return nil, errNotLeading
 	}
-	d, machine := ds.all[mig.ID], g.Machine()
+	d, machine := ds.all[mig.ID], mv.Machine()
 	if d != nil && d.copying != instead && d.machine == machine && !d.export.Broken() {
 		return d, nil
 	}
-	if awaitsAcquire(g.topology.Map(), g.opt.ID, machine, mig.Slots) {
+	if awaitsAcquire(mv.Map(), mv.Group, machine, mig.Slots) {
 		return nil, errNotYetOurs
 	}
-	if HasMissedSteps(g.topology.Map(), g.opt.ID, g.Machine()) {
-		return nil, ErrMissedSteps
+	if err := mv.CheckSteps(); err != nil {
+		return nil, err
 	}
 	if d != nil {
 		d.close()
@@ -277,9 +277,7 @@ func (ds *departures) get(
 	if ds.all == nil {
 		ds.all = make(map[string]*departure)
 	}
-	g.stamp.Lock()
-	copying := g.rng.Uint64()>>1 + 1
-	g.stamp.Unlock()
+	copying := rand.Uint64()>>1 + 1
 	d = &departure{
 		copying: copying, machine: machine, export: machine.Export(mig.Slots),
 		used: time.Now(), sent: time.Now(),
@@ -480,7 +478,7 @@ func (ds *departures) overdue(mig *slotmap.Migration) bool {
 const portionBytes = 2 * pieceBytes
 
 // errPortion is returned when a long answer is not the latest one any more.
-var errPortion = errors.New("shardgroup: this answer is over")
+var errPortion = errors.New("migrate: this answer is over")
 
 // longAnswer is the latest answer of a copying that takes several calls.
 type longAnswer struct {

@@ -1,4 +1,4 @@
-package shardgroup
+package migrate
 
 import (
 	"cmp"
@@ -23,7 +23,7 @@ const (
 	// Clients may change more than that with each entry. So after each slow round (see fewKeys) it
 	// doubles, up to maxPieceBytes.
 	pieceBytes    = 256 << 10
-	maxPieceBytes = 2 * maxEntryBytes
+	maxPieceBytes = 2 << 20
 	// On a narrow link pieces begin at minPieceBytes. They double while they come within quickPiece,
 	// not counting the round trip.
 	minPieceBytes = 16 << 10
@@ -55,8 +55,8 @@ type pace struct {
 // resumePace begins with small pieces if an earlier leader has staged some, and no client waits for
 // the rest. The link may be narrow, and only a first piece is dropped for being slow.
 func (a *arrival) resumePace() {
-	mig := a.g.topology.Map().Migration(a.id)
-	stage, _ := a.g.stage(a.id)
+	mig := a.mv.Map().Migration(a.id)
+	stage, _ := a.mv.stage(a.id)
 	if stage.Next > 1 && mig != nil && mig.Phase == slotmap.MigrationCopying {
 		a.pace.narrowBytes = minPieceBytes
 	}
