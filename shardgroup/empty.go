@@ -45,7 +45,8 @@ func StaysEmpty(store *persistence.GroupStore, index uint64) bool {
 	skip := func(io.Reader) error { return nil }
 	return replica.ReadStore(store, skip, func(e replica.Entry, data []byte) error {
 		h, err := fsm.DecodeHeader(data)
-		if e.Index > index && (err != nil || h.Kind == fsm.KindCommands || h.Kind == fsm.KindStage) {
+		bringsKeys := err != nil || h.Kind == fsm.KindCommands || h.Kind == fsm.KindStage
+		if e.Index > index && bringsKeys {
 			return errMayHaveKeys
 		}
 		return nil

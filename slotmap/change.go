@@ -179,7 +179,7 @@ func (m *Map) Admitted(c Change) bool {
 // have returned since the removal was planned.
 func RemoveNode(id NodeID) Change { return Change{Kind: KindRemoveNode, ID: id} }
 
-// Leave takes out a node that gives up everything (RESET), or that is forgotten with all others of
+// Leave takes out a node that has left already, or that is forgotten with all others of
 // its group. If it is the last member of its group, the group's slots become unassigned. A node
 // that is absent or has another incarnation meanwhile: no effect; an empty incarnation means any.
 func Leave(id NodeID, incarnation string) Change {

@@ -107,7 +107,7 @@ func parseImport(args []string) (o *importOptions, err error) {
 	f.Var(&o.addrs, "addr", "HOST:PORT of a node; several may be given (default 127.0.0.1:7000)")
 	f.BoolVar(&o.replace, "replace", false, "overwrite keys, functions and users that exist")
 	f.BoolVar(&o.keep, "keep", false, "leave keys, functions and users that exist as they are")
-	f.BoolVar(&o.salvage, "salvage", false, "of damaged, incomplete or set-aside data, load what is there")
+	f.BoolVar(&o.salvage, "salvage", false, "load data that are damaged, or may lack writes")
 	f.Func("slots", "load only the keys of these slots, such as 0-5460,6000", o.addSlots)
 	o.access.flags(f)
 	for { // flags may come before and after the files

@@ -57,7 +57,7 @@ func removeStore(s persistence.Storage, log *slog.Logger, name string, proof Pro
 		return err
 	}
 	log.Warn("a store that may be a last copy was set aside", "store", name,
-		"hint", "it is in set-aside/ in the data directory: import it with redoubt-cluster, or remove it")
+		"hint", "it is in set-aside/ in the data directory: import it, or remove it")
 	return nil
 }
 

@@ -184,8 +184,8 @@ type Deps struct {
 	Key, Password func() string
 	// Harmless reports whether it does no harm if a cluster sends the clients of one of its members
 	// to this node. HasLeft reports whether this node is or was that member, and will never be in
-	// that cluster under this name. They are all that a caller without the secret is told (IsForeign,
-	// HasLeft). nil says no.
+	// that cluster under this name. They are all that a caller without the secret is told
+	// (IsForeign, HasLeft). nil says no.
 	Harmless, HasLeft func(cluster, serverID string) bool
 	// Succeeds reports whether our cluster succeeds that of a caller, which then gets ErrRecovered.
 	// nil says no.

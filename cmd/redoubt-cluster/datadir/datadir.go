@@ -118,8 +118,9 @@ func openAll(paths []string) (dirs []*persistence.Stopped, err error) {
 			return dirs, err
 		}
 		if len(found) == 0 {
-			return dirs, fmt.Errorf("%s has no data directory of a Redoubt node, such as nodes.data, "+
-				"and no store that was set aside; of a redis-server, name the RDB file", path)
+			return dirs, fmt.Errorf("%s has no data directory of a Redoubt node, "+
+				"such as nodes.data, and no store that was set aside; "+
+				"of a redis-server, name the RDB file", path)
 		}
 		for _, data := range found {
 			info, err := os.Stat(data)

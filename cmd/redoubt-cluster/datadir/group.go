@@ -139,13 +139,15 @@ func completeLog(base *member, peers []*member) (gap string, err error) {
 	config, err := replica.ConfigurationOf(base.GroupStore)
 	lacking := func(counts func(*member) bool) int {
 		return len(slices.DeleteFunc(config.VoterIDs(), func(id string) bool {
-			return slices.ContainsFunc(peers, func(m *member) bool { return m.serverID() == id && counts(m) })
+			isVoter := func(m *member) bool { return m.serverID() == id && counts(m) }
+			return slices.ContainsFunc(peers, isVoter)
 		}))
 	}
 	absent := lacking(func(m *member) bool { return m.last.Index > 0 })
 	unsure := lacking(func(m *member) bool { return m.last.Index > 0 && !m.Torn })
 	if voters := config.Voters(); absent > 0 && unsure > voters/2 {
-		gap = fmt.Sprintf("the logs of %d of their %d voters are not there, empty or torn", unsure, voters)
+		gap = fmt.Sprintf("the logs of %d of their %d voters are missing, empty or torn",
+			unsure, voters)
 	}
 	return gap, err
 }

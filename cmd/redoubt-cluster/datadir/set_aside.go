@@ -19,8 +19,8 @@ func (r *reader) checkSetAside(dirs []*persistence.Stopped) (setAside bool, err 
 	setAside = slices.ContainsFunc(dirs, (*persistence.Stopped).IsSetAside)
 	for _, d := range dirs {
 		if d.IsSetAside() != setAside {
-			return false, errors.New("stores that were set aside may be older than those of a data " +
-				"directory: import the directories first, and then what they lack, with --slots")
+			return false, errors.New("stores that were set aside may be older than those of a " +
+				"data directory: import the directories first, then what they lack, with --slots")
 		}
 		if d.HasSetAside() {
 			r.note("%s/%s is left out: name it to import it", d.Path(), persistence.SetAsideName)

@@ -215,8 +215,8 @@ func (gs *groups) wipe(hard bool, removals map[*shardgroup.Group]removal) error 
 		proofs[s.store()] = removals[g].proof(g)
 		gs.stopGroup(s) // keep the data until the config file has the new identity
 	}
-	last := gs.topology.Map() // may list only this node while the others are still voters
-	ended := gs.lastVoter() || len(last.Nodes()) == 1 && last.Node(gs.topology.Self()) != nil
+	last := gs.topology.Map()
+	ended := len(last.Nodes()) == 1 && last.Node(gs.topology.Self()) != nil
 	proofs[metaStore(last)] = identity.Proof{Confirmed: last.Node(gs.topology.Self()) == nil}
 	gs.closeMeta()
 	if err := gs.identity.BeginAnew(hard, ended, last.Users(), proofs); err != nil {
@@ -350,16 +350,4 @@ func (gs *groups) awaitsNewerMap(m *slotmap.Map) bool {
 	}
 	gs.hasOldMap = old
 	return old
-}
-
-// lastVoter reports whether this node is the only voter of the metadata group, so that its cluster
-// ends with it. Nodes that have just joined are learners, and do not count.
-func (gs *groups) lastVoter() bool {
-	member := gs.topology.metaMember()
-	if member == nil {
-		return false
-	}
-	c := member.Replica().Configuration()
-	me, in := c.Find(gs.identity.Record().ServerID())
-	return in && me.Voter && c.Voters() == 1
 }

@@ -206,7 +206,8 @@ func TestResetWhileNobodyCanTakeTheVote(t *testing.T) {
 		c, leader := meetMachines(t, 2)
 		free := make(chan struct{})
 		c.disks[1-leader].(*memstore.Memory).SetFault(func(_, _ string) error { <-free; return nil })
-		if err := c.nodes[leader].membership.Reset(t.Context(), false); !errors.Is(err, ErrStillLeaving) {
+		err := c.nodes[leader].membership.Reset(t.Context(), false)
+		if !errors.Is(err, ErrStillLeaving) {
 			t.Errorf("RESET: %v", err)
 		}
 		close(free)

@@ -143,7 +143,8 @@ func TestLongNodeInfoIsRefused(t *testing.T) {
 		call := func(context.Context, string, string, []byte) ([]byte, error) {
 			return []byte(`{"peers":[` + peers + `""]}`), nil
 		}
-		if _, err := callForInfo(t.Context(), call, "a:17000", methodNodeInfo); (err == nil) != taken {
+		_, err := callForInfo(t.Context(), call, "a:17000", methodNodeInfo)
+		if (err == nil) != taken {
 			t.Errorf("an answer of %d bytes: %v", len(peers), err)
 		}
 	}

@@ -27,21 +27,21 @@ const (
 	// leavePollInterval is how often a leaving node asks for the map.
 	leavePollInterval = 50 * time.Millisecond
 
-	resetWayOut = ". Start the nodes that are down. If they are gone for good, run redoubt-cluster " +
-		"recover (CLUSTER RECOVER), or stop this node and remove its files"
+	resetWayOut = ". Start the nodes that are down. If they are gone for good, run " +
+		"redoubt-cluster recover (CLUSTER RECOVER), or stop this node and remove its files"
 )
 
 // Errors of CLUSTER RESET.
 var (
 	errKeysInside = replyError(cluster.ErrResetKeys)
-	errResetLast  = replyError("ERR the cluster cannot confirm the removal of this node, as those " +
-		"that would take its place have failed, so it stays until they are forgotten" + resetWayOut)
+	errResetLast  = replyError("ERR the cluster cannot confirm the removal of this node, as " +
+		"those that would take its place have failed, so it stays until they are forgotten" + resetWayOut)
 	// ErrCannotLeave is returned before anything has changed.
 	ErrCannotLeave = replyError("ERR the cluster cannot confirm the removal of this node, as the " +
 		"metadata group or one of its other groups has no leader, so it stays" + resetWayOut)
 	// ErrStillLeaving is returned when the node may be marked as leaving.
-	ErrStillLeaving = replyError("ERR the cluster has not confirmed the removal of this node yet, " +
-		"and may still do it: a group copies data, or needs its vote" + resetWayOut)
+	ErrStillLeaving = replyError("ERR the cluster has not confirmed the removal of this node " +
+		"yet, and may still do it: a group copies data, or needs its vote" + resetWayOut)
 )
 
 // Reset implements CLUSTER RESET. With hard the node gets a new id.
