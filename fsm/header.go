@@ -28,7 +28,7 @@ const (
 type Header struct {
 	Kind     Kind
 	Level    slotmap.Level // of the cluster when the entry was made; 0 means the first
-	Now      int64         // the group's time, ms since 1970
+	Now      int64         // the log time, ms since 1970
 	Seed     uint64        // of everything random in the entry
 	Proposer uint64        // which process made the entry...
 	Seq      uint64        // ...and which of its entries it is

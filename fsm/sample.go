@@ -8,8 +8,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// The members of a group compare their states while they work (shardgroup/compare.go). At the first
-// entry of each round of the group's time every member takes a Sample: the hash of its log, and a
+// The members of a group compare their states while they work (shardgroup/verify). At the first
+// entry of each round of the log time every member takes a Sample: the hash of its log, and a
 // digest of a small part of its state, which that entry chooses. The parts are chosen by chance,
 // the same on all members, so that after some rounds each bit of the state has been looked at: some
 // hundred keys a round, that is a million keys in some minutes. A round takes some tenths of a

@@ -9,7 +9,7 @@ import (
 )
 
 // A stage holds the keys of slots that another group is about to hand over: see
-// shardgroup/migrate.go. No command sees them and none of them expires. Entries of the kind
+// shardgroup/migrate. No command sees them and none of them expires. Entries of the kind
 // KindStage fill it:
 //
 //	begin      copying starts or restarts: the stage is empty

@@ -17,7 +17,7 @@ const (
 	// For the others nothing is written.
 	NotOwned // the slot's gate does not let the command run
 	Busy     // a script has been running for too long
-	NeedTick // a key has expired by the caller's clock, but not yet by the group's time
+	NeedTick // a key has expired by the caller's clock, but not yet by the log time
 )
 
 // View runs a read-only op on the present state and appends its reply to w. now is the caller's

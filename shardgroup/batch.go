@@ -250,7 +250,7 @@ func (c *committer) conclude(b *batch, err error) {
 	}
 }
 
-// refuseWrites finishes the requests that write if there is no room for them, and
+// refuseWrites finishes the requests that write if there is no space for them, and
 // returns the rest: reads that need an entry, to let keys expire.
 func (c *committer) refuseWrites(taken []*pending) []*pending {
 	if !c.lacksSpace(0) {

@@ -17,7 +17,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// The group's time. Keys expire by the time in the entries, which never goes back. One entry from a
+// The log time. Keys expire by the time in the entries, which never goes back. One entry from a
 // clock that is a day ahead would delete a day's keys, and keep the group ahead for long. So no
 // member trusts its wall clock alone:
 //
@@ -183,7 +183,7 @@ func (c *clock) readLag(applied int64) time.Duration {
 	return time.Duration(lag) * time.Millisecond
 }
 
-// ahead is how far the group's time is ahead of the trusted time.
+// ahead is how far the log time is ahead of the trusted time.
 func (c *clock) ahead(applied int64) time.Duration {
 	return max(0, time.Duration(applied-c.trusted())*time.Millisecond)
 }
@@ -196,7 +196,7 @@ func (g *Group) TrustedTime(wall int64) int64 { return g.clock.correct(wall) }
 // NODE=SECONDS with commas in between. The seconds are positive if the clock is ahead.
 func (g *Group) WrongClocks() string { return *g.clock.wrong.Load() }
 
-// TimeAhead is how far the group's time is ahead of the trusted time.
+// TimeAhead is how far the log time is ahead of the trusted time.
 func (g *Group) TimeAhead() time.Duration {
 	if !g.HasState() {
 		return 0
@@ -204,14 +204,15 @@ func (g *Group) TimeAhead() time.Duration {
 	return g.clock.ahead(g.Machine().Now())
 }
 
-// warnIfAhead logs once that the group's time is well ahead, until the clocks have caught up.
+// warnIfAhead logs once that the log time is well ahead, until the clocks have caught up.
 func (r *leaderTerm) warnIfAhead() {
 	switch ahead := r.g.TimeAhead(); {
 	case ahead == 0:
 		r.warnedAhead = false
 	case ahead > aheadWarning && !r.warnedAhead:
 		r.warnedAhead = true
-		r.g.log.Warn("the group's time is ahead of its voters' clocks: absolute expiry times come early",
+		r.g.log.Warn("the group's log time is ahead of its voters' clocks: absolute expiry times "+
+			"come early",
 			"ahead", ahead, "hint", "set the clocks right; if it stays ahead, move the group's slots")
 	}
 }

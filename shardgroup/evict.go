@@ -100,8 +100,8 @@ func (l *commitLoop) evictGrowth() bool {
 }
 
 // proposeEviction proposes an entry that only evicts about budget bytes at most, and reports
-// whether one was applied. It chooses under the lock, or the duty and the commit loop could each
-// evict the same excess.
+// whether one was applied. It chooses under the lock, or the leader loop and the commit loop could
+// each evict the same excess.
 func (c *committer) proposeEviction(ctx context.Context, budget int64) bool {
 	limit := c.maxmemory()
 	if limit == 0 || c.Machine().Bytes() <= limit || c.Machine().Full() ||

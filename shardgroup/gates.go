@@ -59,8 +59,8 @@ type gateView interface {
 }
 
 // gatesSeen records the inputs of a plan for each page of slots. Comparing all gates with the map
-// in every round of duties would cost too much, so a leader skips the pages that are unchanged
-// since it last found nothing to do there.
+// in every round of the leader loop would cost too much, so a leader skips the pages that are
+// unchanged since it last found nothing to do there.
 type gatesSeen struct {
 	machine *fsm.Machine
 	pages   [slotmap.SlotPages]pageSeen

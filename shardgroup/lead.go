@@ -15,21 +15,21 @@ import (
 )
 
 // What a leader does besides committing requests. A data member that is elected first proposes an
-// entry of its own term, and serves no client before that is applied. Then it does its duties
-// in turn, until its term ends: it advances the group's time (tick), ends the waits of lost clients
-// (waits.go), makes the gates follow the map (gates.go), moves slots (package migrate), evicts keys
-// (evict.go), changes the members (members.go), reports itself to the metadata group, looks at the
-// disks (space.go) and compares states (comparing.go). A witness that is elected hands over instead
-// (witness_role.go).
+// entry of its own term, and serves no client before that is applied. Then the leader loop runs one
+// round after another, until the term ends. In each round it advances the log time (tick), ends the
+// waits of lost clients (waits.go), makes the gates follow the map (gates.go), moves slots (package
+// migrate), evicts keys (evict.go), changes the members (members.go), reports itself to the
+// metadata group, looks at the disks (space.go) and compares states (comparing.go). A witness that
+// is elected hands over instead (witness_role.go).
 
 const (
-	// dutyInterval is about how often a leader does its duties if no event wakes it.
-	dutyInterval = 100 * time.Millisecond
-	// dutyTimeout bounds one call to the metadata group.
-	dutyTimeout = 3 * time.Second
+	// loopInterval is about how often the leader loop runs a round if no event wakes it.
+	loopInterval = 100 * time.Millisecond
+	// changeTimeout bounds one call to the metadata group.
+	changeTimeout = 3 * time.Second
 	// minTick is the shortest time between two entries that only advance time.
 	minTick = 20 * time.Millisecond
-	// A leader warns if the group's time is more than aheadWarning ahead of the voters' clocks.
+	// A leader warns if the log time is more than aheadWarning ahead of the voters' clocks.
 	aheadWarning = time.Second
 	// inFlightEntries is how far a voter may seem to lag only because its answers are in flight.
 	inFlightEntries = 64
@@ -38,12 +38,12 @@ const (
 	// extraTicks are proposed together, and writes wait for them all. They delete more keys than the
 	// SETs of a full entry add.
 	extraTicks = 4
-	// maxExtraProposals is how often that happens in one round of duties.
+	// maxExtraProposals is how often that happens in one round of the leader loop.
 	maxExtraProposals = 4
 )
 
 // lead is the event loop of this member's leadership: it waits to become leader and
-// then does a leader's duties until it no longer is.
+// then runs the leader loop until it no longer is.
 func (g *Group) lead() {
 	for {
 		select {
@@ -57,7 +57,7 @@ func (g *Group) lead() {
 	}
 }
 
-// leadTerm does the duties of one term and returns the leadership change that ended it.
+// leadTerm is the leader loop of one term. It returns the leadership change that ended it.
 func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 	if g.witness != nil {
 		return g.witness.leadAsWitness(term)
@@ -76,7 +76,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 	}
 	timer, due := time.NewTimer(0), time.Now()
 	defer timer.Stop()
-	dutiesIn := func(wait time.Duration) {
+	roundIn := func(wait time.Duration) {
 		due = time.Now().Add(wait)
 		timer.Reset(wait)
 	}
@@ -92,20 +92,21 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 		case t := <-g.transfers.requests:
 			t.done <- g.replica.TransferAfter(t.ctx, t.to.id, t.to.due)
 		case <-changed:
-			r.duties(ctx)
-		case <-g.waited: // only ever shortens the timer, or new waiters could starve the duties
+			r.round(ctx)
+		case <-g.waited: // only ever shortens the timer, or new waiters could starve the rounds
 			if wait := r.next(); wait < time.Until(due) {
-				dutiesIn(wait)
+				roundIn(wait)
 			}
 		case <-timer.C:
-			r.duties(ctx)
-			dutiesIn(r.next())
+			r.round(ctx)
+			roundIn(r.next())
 		}
 	}
 }
 
-// leaderTerm is the state of one term's duties. Calls to the metadata group run in the background,
-// one at a time for each duty, since the metadata group may be slow or without majority.
+// leaderTerm is the state of one term's leader loop. Calls to the metadata group run in the
+// background, one at a time for each task, since the metadata group may be slow or without
+// majority.
 type leaderTerm struct {
 	g      *Group
 	term   uint64
@@ -126,7 +127,7 @@ type leaderTerm struct {
 
 	tickedBytes int64 // that the keys took when ticks had last kept up: see proposeExtraTicks
 
-	unfinished  bool // gate changes or evictions remain, so the next duties are due soon
+	unfinished  bool // gate changes or evictions remain, so the next round is due soon
 	warnedAhead bool // see warnIfAhead
 
 	stalled bool // see watchStall
@@ -148,9 +149,9 @@ type busy struct{ on atomic.Bool }
 func (b *busy) start() bool { return b.on.CompareAndSwap(false, true) }
 func (b *busy) finish()     { b.on.Store(false) }
 
-// duties runs the duties that the head of this file lists. Each checks for itself whether it is
+// round runs the tasks that the head of this file lists. Each checks for itself whether it is
 // due.
-func (r *leaderTerm) duties(ctx context.Context) {
+func (r *leaderTerm) round(ctx context.Context) {
 	g := r.g
 	r.unfinished = false
 	r.watchStall()
@@ -183,9 +184,9 @@ func (r *leaderTerm) duties(ctx context.Context) {
 	r.compareStates(ctx, m)
 }
 
-// next is when duties are due again: at the next expiry, or with one of the next heartbeats.
+// next is when the next round is due: at the next expiry, or with one of the next heartbeats.
 func (r *leaderTerm) next() time.Duration {
-	wait := replica.UntilAligned(dutyInterval)
+	wait := replica.UntilAligned(loopInterval)
 	if r.unfinished {
 		wait = minTick
 	}
@@ -208,7 +209,7 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 		return // any tick would delete the expired key
 	}
 	idle := !due && r.idle(m)
-	readsLag := g.clock.readLag(machine.Now()) >= dutyInterval && !g.lacksSpace(0)
+	readsLag := g.clock.readLag(machine.Now()) >= loopInterval && !g.space.lacksSpace(0)
 	safe := max(r.safe.index.Load(), machine.SafeIndex())
 	if !due && !idle && !readsLag && safe < g.truncation.nextSafe(machine.SafeIndex()) {
 		return
@@ -255,7 +256,7 @@ func (r *leaderTerm) proposeExtraTicks(ctx context.Context, safe uint64, ticked 
 	}
 	for n := 0; left() && machine.Bytes() > r.tickedBytes; n++ {
 		if n == maxExtraProposals || g.keepsExpired() {
-			return // the other duties have their turn
+			return // the other tasks have their turn
 		}
 		ticked = g.now()
 		if _, applied := g.proposeTicks(ctx, safe, extraTicks); !applied {
@@ -291,12 +292,12 @@ func (r *leaderTerm) upToDate(m *slotmap.Map) bool {
 	return group != nil && (r.known(group) || answered != 0 && m.Version >= answered)
 }
 
-// mapCalls has a flag for each duty that changes the map, set while its call is in flight. With one
-// flag for all, a change that is refused again and again would keep the later duties from calling.
+// mapCalls has a flag for each task that changes the map, set while its call is in flight. With one
+// flag for all, a change that is refused again and again would keep the later tasks from calling.
 type mapCalls struct{ gates, migrations, removals, witness, report busy }
 
-// change sends changes to the metadata group in the background. It drops them if the duty's last
-// call is in flight: the next round of duties repeats them.
+// change sends changes to the metadata group in the background. It drops them if the task's last
+// call is in flight: the next round of the leader loop repeats them.
 func (r *leaderTerm) change(ctx context.Context, call *busy, changes ...slotmap.Change) {
 	if len(changes) == 0 || !call.start() {
 		return
@@ -309,7 +310,7 @@ func (r *leaderTerm) change(ctx context.Context, call *busy, changes ...slotmap.
 
 // send has the metadata group commit changes, one after the other, and logs those that fail.
 func (r *leaderTerm) send(ctx context.Context, changes ...slotmap.Change) {
-	ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	for _, c := range changes {
 		c = c.MadeBy(r.g.opt.ID, r.g.opt.Generation)

@@ -59,7 +59,7 @@ func TestTicksKeepUp(t *testing.T) {
 			inBubble(t, "a b c", func(t *testing.T, g *trio) {
 				expireSteadily(t, g)
 				l := g.leader()
-				var began []int64 // the group's time in each round
+				var began []int64 // the log time in each round
 				for round := range rounds {
 					r := &fsm.Request{W: &resp.Writer{}}
 					for _, line := range load(round) {
@@ -79,7 +79,8 @@ func TestTicksKeepUp(t *testing.T) {
 	}
 }
 
-// Full entries follow each other without a pause, and each takes longer than a round of duties.
+// Full entries follow each other without a pause, and each takes longer than a round of the leader
+// loop.
 func TestTicksKeepUpWithSlowEntries(t *testing.T) {
 	const clients, rounds, perEntry = 3, 6, 25_000
 	inBubble(t, "a", func(t *testing.T, g *trio) {
@@ -87,7 +88,7 @@ func TestTicksKeepUpWithSlowEntries(t *testing.T) {
 		l.member.applying = func(entry []byte) {
 			cost := minTick
 			if len(entry) > perEntry {
-				cost = 2 * dutyInterval
+				cost = 2 * loopInterval
 			}
 			time.Sleep(cost) // applying takes no virtual time by itself
 		}
@@ -113,8 +114,8 @@ func TestTicksKeepUpWithSlowEntries(t *testing.T) {
 	})
 }
 
-// Writes wait for ticks. So keys that expire together get one tick in each round of duties, as long
-// as no more come.
+// Writes wait for ticks. So keys that expire together get one tick in each round of the leader
+// loop, as long as no more come.
 func TestKeysThatExpireTogetherGetNoExtraTicks(t *testing.T) {
 	const keys = 6 * fsm.TickMaxKeys
 	inBubble(t, "a", func(t *testing.T, g *trio) {

@@ -14,7 +14,7 @@ func (g *Group) newMover() *migrate.Mover {
 		Group: g.opt.ID, Node: slotmap.NodeOf(g.opt.ServerID), Log: g.log, Probe: g.dep.Probe,
 		Map: g.topology.Map, Changed: g.topology.Changed,
 		Change: func(ctx context.Context, c slotmap.Change) error {
-			ctx, cancel := context.WithTimeout(ctx, dutyTimeout)
+			ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 			defer cancel()
 			_, err := g.topology.Change(ctx, c.MadeBy(g.opt.ID, g.opt.Generation))
 			return err

@@ -31,7 +31,7 @@ func without(servers []string, id string) []string {
 // not answer. It reports whether it had to wait.
 func (g *Group) AwaitMembers(ctx context.Context) (waited bool) {
 	away := func(id string) bool { return id != g.opt.ServerID && g.askCatchesUp(ctx, id) }
-	for slices.ContainsFunc(g.dataMembers(), away) && g.pause(ctx, dutyInterval) {
+	for slices.ContainsFunc(g.dataMembers(), away) && g.pause(ctx, loopInterval) {
 		waited = true
 	}
 	return waited

@@ -33,7 +33,7 @@ type proposer struct {
 // now is the time that this member would stamp an entry with.
 func (p *proposer) now() int64 { return p.clock.now(p.Machine().Now()) }
 
-// header stamps an entry with the cluster's level, the group's time, and a seed for everything
+// header stamps an entry with the cluster's level, the log time, and a seed for everything
 // random in it. A new leader may have an older map than the one before had: the group's level does
 // not fall because of that. Nor does it wait for a map below slotmap.BaseLevel to be raised.
 func (p *proposer) header(kind fsm.Kind, seq uint64) fsm.Header {
@@ -51,7 +51,7 @@ func (p *proposer) header(kind fsm.Kind, seq uint64) fsm.Header {
 }
 
 // proposeNewTerm puts the first entry of the term into the log; until it is applied
-// nothing is served. It is repeated by the duties where it fails.
+// nothing is served. It is repeated by the leader loop where it fails.
 func (p *proposer) proposeNewTerm(ctx context.Context, term uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, p.opt.RequestTimeout)
 	defer cancel()

@@ -115,7 +115,7 @@ func (r *reader) Read(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
 
 // view returns the function that runs a read. A long read that meets an expired key must not run
 // with an entry (readByTick), where it would hold up all writes. It runs again behind an empty
-// entry, at the group's time, by which no key is uncertain.
+// entry, at the log time, by which no key is uncertain.
 func (r *reader) view(ctx context.Context) func(op *fsm.Op, w *resp.Writer) fsm.ViewResult {
 	p := &readProcessors{r: r, ctx: ctx}
 	return func(op *fsm.Op, w *resp.Writer) fsm.ViewResult {

@@ -54,7 +54,7 @@ func (r *reader) watchCatchingUp() {
 	for {
 		silences := r.replica.Silences() // read first: the index may not cover a later one
 		// The first try may come before Raft knows the leader that was heard.
-		for wait := time.Millisecond; !r.reachLeadersIndex(ctx); wait = min(2*wait, dutyInterval) {
+		for wait := time.Millisecond; !r.reachLeadersIndex(ctx); wait = min(2*wait, loopInterval) {
 			if !r.pause(ctx, wait) {
 				return
 			}

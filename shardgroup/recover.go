@@ -56,7 +56,7 @@ func planLost(
 		mine, back := m.Owner(slot) == id, at < m.OwnedSince(slot) && m.CameBy(slot) != 0
 		switch {
 		case gate == fsm.GateNone:
-		case m.Missed(slot, at): // claims.go
+		case m.Missed(slot, at): // see missed_steps.go
 		case !mine:
 			changes = appendChange(changes, slot, shutLost(m, slot, at))
 		case back:

@@ -26,21 +26,21 @@ import (
 // Without writes no snapshot is ever due, so a disk that the group's own files have filled would
 // stay full. Therefore each member also frees space by these rules (compactor):
 //
-//   - There may soon be no room for another snapshot, and the log has grown: it takes one. So does
+//   - There may soon be no space for another snapshot, and the log has grown: it takes one. So does
 //     a witness when a member for which it kept the log has caught up, or when none needs the
 //     snapshot of keys that it holds, which it then removes.
 //   - That snapshot would need the reserve: it removes the older of its two first, rather than
 //     afterwards, unless the new one might still not fit, or the disk would be full in the end.
 //     A data member does the same for a snapshot that its leader sends.
-//   - Space gets short while it writes a snapshot: that keeps its room (persistence.SizedSink).
+//   - Space gets short while it writes a snapshot: that keeps its space (persistence.SizedSink).
 //   - The disk is full, and the older of its two snapshots is twice as large as a new one would be:
 //     it removes the older one, which works even if the reserve is gone. That is safe, since only
 //     the newest snapshot is loaded or sent, unless a start finds it damaged. It waits until a new
-//     one would fit, because the node's logs would use up any room that it freed earlier.
+//     one would fit, because the node's logs would use up any space that it freed earlier.
 //   - The disk is full, and half of the keys' bytes have expired or moved away: it replaces all
 //     snapshots that it keeps.
-//   - A snapshot has failed, as it does without room: it tries again after compactRetry. If the
-//     library has only refused it for the moment, that is too long: the log would take its room.
+//   - A snapshot has failed, as it does without free space: it tries again after compactRetry. If
+//     raft has only refused it for the moment, that is too long: the log would take its space.
 
 const (
 	// fullReport is how often a member whose disk is full tells its leader.
@@ -156,8 +156,8 @@ func (d *diskSpace) lacksSpace(bytes int) bool {
 	return lacksMajority(c, d.unableToStore(c, full))
 }
 
-// unableToStore tells which of the other servers are full or silent. The room on a silent one is of
-// no use: writes would go on until a full one has used up its reserve, and then reads end too.
+// unableToStore tells which of the other servers are full or silent. The space on a silent one is
+// of no use: writes would go on until a full one has used up its reserve, and then reads end too.
 // That can take less than a node time-out, so a server counts as silent once requests to it fail.
 func (d *diskSpace) unableToStore(c replica.Configuration, full map[string]bool) map[string]bool {
 	peers, unable := d.peersNow(), make(map[string]bool, len(c.Servers))
@@ -170,16 +170,16 @@ func (d *diskSpace) unableToStore(c replica.Configuration, full map[string]bool)
 
 // lacksMajority reports whether the voters that are not in unable are no majority.
 func lacksMajority(c replica.Configuration, unable map[string]bool) bool {
-	voters, room := 0, 0
+	voters, free := 0, 0
 	for _, s := range c.Servers {
 		if s.Voter {
 			voters++
 			if !unable[s.ID] {
-				room++
+				free++
 			}
 		}
 	}
-	return room <= voters/2
+	return free <= voters/2
 }
 
 // logGrowth lets the applier wake watchDisk and compactForSpace. Their timers are not enough: a
@@ -317,22 +317,22 @@ func (c *compactor) removeOlderSnapshot(keyBytes uint64) {
 }
 
 // makeSpace removes a data member's older snapshot if the next does not fit beside it, but in its
-// place, and the disk will have room once logBytes of the log are deleted too. Those do not help
-// the snapshot to fit: the log is deleted only afterwards. For a leader's snapshot it runs beside
-// compactForSpace, and perhaps before d.replica is set.
+// place, and the disk will have free space once logBytes of the log are deleted too. Those do not
+// help the snapshot to fit: the log is deleted only afterwards. For a leader's snapshot it runs
+// beside compactForSpace, and perhaps before d.replica is set.
 func (d *diskSpace) makeSpace(nextBytes, logBytes uint64) {
 	if !d.ownFull(int(nextBytes)) {
 		return
 	}
 	_ = d.removeOlderIf(func(older uint64) bool { // the snapshot is tried in any case
-		growth, room := int64(nextBytes)-int64(older), d.free()
-		fits := growth <= max(room, 0)+persistence.MinReserveBytes
-		return fits && growth <= room+int64(logBytes)
+		growth, free := int64(nextBytes)-int64(older), d.free()
+		fits := growth <= max(free, 0)+persistence.MinReserveBytes
+		return fits && growth <= free+int64(logBytes)
 	})
 }
 
 // makeSpaceToCompact is makeSpace when a compaction begins to write. It may have waited for another
-// snapshot, which has used up the room that compactIfDue saw.
+// snapshot, which has used up the space that compactIfDue saw.
 func (d *diskSpace) makeSpaceToCompact(snapshotBytes uint64) {
 	if !d.waits() {
 		d.makeSpace(snapshotBytes, 0)
@@ -438,8 +438,9 @@ func (d *diskSpace) serveFull(_ context.Context, from bus.Identity, body []byte)
 	return nil, nil
 }
 
-// transferIfFull hands over to a member whose disk has room. It first waits until this leader's
-// disk has been full for fullMemory: by then every other member with a full disk has reported it.
+// transferIfFull hands over to a member whose disk has free space. It first waits until this
+// leader's disk has been full for fullMemory: by then every other member with a full disk has
+// reported it.
 func (r *leaderTerm) transferIfFull(ctx context.Context, data []string) {
 	g, now := r.g, time.Now()
 	if !g.DiskIsFull() {

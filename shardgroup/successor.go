@@ -153,8 +153,8 @@ func (t *transfers) transfer(ctx context.Context, why cause, ids []string) error
 	}
 }
 
-// try makes one attempt. If somebody has asked, it runs on the leader loop, so that no duty begins
-// meanwhile. In the other cases a duty has begun it, or there are none.
+// try makes one attempt. If somebody has asked, it runs on the leader loop, so that no round begins
+// meanwhile. In the other cases a round has begun it, or the member serves nobody.
 func (t *transfers) try(ctx context.Context, why cause, to successor) error {
 	if why == causeAsked {
 		return t.askTransfer(ctx, to)

@@ -23,7 +23,7 @@ import (
 // maxLostWaits is how many waits one request ends.
 const maxLostWaits = 4096
 
-// noteWait wakes the leadership loop if the request has left its client waiting for a key: the
+// noteWait wakes the leader loop if the request has left its client waiting for a key: the
 // wait's time-out may need an earlier tick.
 func (c *committer) noteWait(r *fsm.Request) {
 	if r.Waiting != nil && r.Waiting.Waits() {
@@ -104,7 +104,7 @@ func (r *leaderTerm) endLostWaits() {
 			request.Ops = append(request.Ops, fsm.Withdraw(id, fsm.EndGone))
 		}
 		if len(request.Ops) > 0 {
-			_ = g.Do(request) // the next round of duties retries after a failure
+			_ = g.Do(request) // the next round of the leader loop retries after a failure
 		}
 	})
 }

@@ -47,8 +47,8 @@ func HasKeys(store *persistence.GroupStore) (bool, error) {
 //     and a data member that needs it gets it. If none does, a witness that is short of space is
 //     sent a marker instead (markerForWitness).
 //   - The witness's own snapshot is a marker without data; all it is good for is that the log can
-//     be cut. Raft sends the newest snapshot there is, so a marker would hide a whole one. The
-//     witness takes one only when the log by itself is enough for every data member (replica's
+//     be truncated. Raft sends the newest snapshot there is, so a marker would hide a whole one.
+//     The witness takes one only when the log by itself is enough for every data member (replica's
 //     logStore.suffices).
 //   - A witness that leads sends no snapshot to the witness that replaces it: a marker is of no use
 //     without the log before it.
@@ -165,12 +165,13 @@ func CheckWitnessSnapshot(r io.Reader) error {
 	return CheckDataSnapshot(br)
 }
 
-// A snapshot of keys may take the room that the witness's log needs. The witness would then never
+// A snapshot of keys may take the space that the witness's log needs. The witness would then never
 // get the tick that lets it remove them. So a leader sends a marker in place of a large snapshot if
 // both of these hold, and the keys in every other case:
 //
-//   - The witness says that it lacks room for two copies. It would not keep the keys (space.go).
-//     With more room it gets them, since a TAKEOVER can use them if all data members are lost.
+//   - The witness says that it lacks free space for two copies. It would not keep the keys
+//     (space.go). With more space it gets them, since a TAKEOVER can use them if all data members
+//     are lost.
 //   - Every data member has on its disk all that the snapshot covers. Either the safe index says
 //     so, or each has acknowledged that much in this term and confirms it now, as in safe.go.
 //
@@ -179,8 +180,8 @@ func CheckWitnessSnapshot(r io.Reader) error {
 // A member that is added afterwards gets no vote until it has as much on disk (hasSafe).
 //
 // The leader never waits for a member to catch up or for a tick, and never holds the keys back. The
-// tick may need this very witness, the member may be dead, and a leader that is short of space cuts
-// its log meanwhile, so that the snapshot is out of date when it is sent.
+// tick may need this very witness, the member may be dead, and a leader that is short of space
+// truncates its log meanwhile, so that the snapshot is out of date when it is sent.
 
 const (
 	// freeSpaceMethod asks a member for Deps.Room. The answer has eight bytes.
@@ -225,10 +226,10 @@ func (t *truncation) removesDataVoter() bool {
 	})
 }
 
-// askFreeSpace returns the room on another member's disk.
+// askFreeSpace returns the space on another member's disk.
 func (t *truncation) askFreeSpace(ctx context.Context, id string) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, fullReport)
 	defer cancel()
-	room, err := decodeIndex(t.call(ctx, id, freeSpaceMethod, nil))
-	return int64(room), err
+	free, err := decodeIndex(t.call(ctx, id, freeSpaceMethod, nil))
+	return int64(free), err
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // Migration is a move of slots, with their keys, from one group to another. The map says how far it
-// is; shardgroup/migrate.go tells the whole story.
+// is; shardgroup/migrate tells the whole story.
 //
 //	copying ──ReleaseMigration──► releasing ──FinishMigration──► done
 //	   ▲ ◄────ReturnMigration────────┘

@@ -24,7 +24,7 @@ const (
 	// unchangedLife is when these keys expire, but for those that are to be gone soon.
 	unchangedLife = 24 * time.Hour
 	shortLife     = 3 * time.Second
-	// tolerableLater is how much later something may expire after moves: see shardgroup/migrate.go.
+	// tolerableLater is how much later something may expire after moves: see shardgroup/migrate.
 	tolerableLater = 5 * time.Second
 )
 

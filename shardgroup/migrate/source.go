@@ -296,7 +296,7 @@ func (d *departure) close() {
 }
 
 // answer returns the piece that is asked for, or how far the copying is. If there is nothing to
-// send it waits a moment for it, without the lock: the leader's duties need that too.
+// send it waits a moment for it, without the lock: the leader loop needs that too.
 func (d *departure) answer(ctx context.Context, r *exportRequest) (*exportAnswer, error) {
 	for began := time.Now(); ; {
 		a, more, err := d.tryAnswer(r)

@@ -173,8 +173,9 @@ func superseded(id string, have replica.Configuration, peers map[string]Peer) bo
 // complete reports whether every wanted server is a voter. Until then no voter is removed from an
 // odd number of voters, even a dead one that may come back: three voters tolerate one failure, two
 // tolerate none. If out is being forgotten, learners that are given up are not waited for, nor is a
-// witness that cannot vote before they do. Nor does a dead one wait for a witness without room for
-// the keys. They are sent only because the dead one lacks some; afterwards a marker is enough.
+// witness that cannot vote before they do. Nor does a dead one wait for a witness without free
+// space for the keys. They are sent only because the dead one lacks some; afterwards a marker is
+// enough.
 func (w *Wanted) complete(out string, in map[string]bool, peers map[string]Peer) bool {
 	forgotten := slices.Contains(w.leaving, out)
 	for _, id := range w.Servers() {

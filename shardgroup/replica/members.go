@@ -15,7 +15,7 @@ import (
 )
 
 // How a member comes into a group's configuration, and how it leaves. Which configuration is
-// wanted, and the order of the steps, is the owner's matter (shardgroup/members.go).
+// wanted, and the order of the steps, is the owner's matter (shardgroup/plan).
 //
 //  1. The first member writes the first configuration into its empty store (Bootstrap).
 //  2. Every other one begins with an empty store, and the leader adds it as a learner (AddLearner).

@@ -29,7 +29,7 @@ type Samples struct {
 
 // TakeIfDue takes a sample if the entry just applied begins a round. before is the time of the
 // entry before it. Every roundEntries entries begin one too: if the leader's clock was set back,
-// the group's time does not advance for a while.
+// the log time does not advance for a while.
 func (s *Samples) TakeIfDue(machine *fsm.Machine, index uint64, before int64) {
 	if fsm.SampleRound(machine.Now()) == fsm.SampleRound(before) && index%roundEntries != 0 {
 		return

@@ -110,7 +110,7 @@ func TestAheadSourceSlewsWhileCopying(t *testing.T) {
 	}
 }
 
-// Expired keys are deleted as quickly while the group's time is ahead.
+// Expired keys are deleted as quickly while the log time is ahead.
 func TestAheadTicksKeepTheirPace(t *testing.T) {
 	simtest.Simulate(t, 4, 2, func(t *testing.T, c *sim.Cluster) {
 		drain := func() time.Duration {

@@ -191,7 +191,7 @@ type GroupStatus struct {
 	Members       []MemberStatus
 
 	// Of the node's own data group only; the counts begin when the member is opened.
-	TimeAhead  time.Duration // of the group's time over the voters' clocks
+	TimeAhead  time.Duration // of the log time over the voters' clocks
 	Compared   uint64        // the newest entry at which the members' states were compared
 	Mismatches uint64        // comparisons that found a difference
 	Held       uint64        // the entry before which the member is held, 0: it is not
