@@ -101,6 +101,7 @@ func TestReplicasShowWhatTheLeaderHasShown(t *testing.T) {
 		})}
 	inBubbleWith(t, "a b c", []*command.Spec{stand}, func(t *testing.T, g *trio) {
 		l, done := g.leader(), make(chan error, 1)
+		g.readByLease() // so that a read needs no waiting
 		atOnce, cancel := context.WithCancel(context.Background())
 		cancel()
 		for range 100 {

@@ -56,10 +56,22 @@ func (g *trio) deposed() (l *testMember, acked uint64, rejoin func()) {
 	}
 }
 
+// By default a leader that is deposed without knowing it finds no majority for a read.
+func TestDeposedLeaderAnswersNoRead(t *testing.T) {
+	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		l, _, _ := g.deposed()
+		get, w := g.op("GET k"), new(resp.Writer)
+		if err := l.Read(t.Context(), &get, w); !errors.Is(err, ErrNotRun) || w.Len() > 0 {
+			t.Errorf("read %q, %v", w.Bytes(), err)
+		}
+	})
+}
+
 // A value that was read by a leader which had been deposed without knowing it is not shown because
 // the same member leads again by the time its leadership is proved.
 func TestReadIsProvedInItsOwnTerm(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		g.readByLease() // only then does a look come before its proof
 		l, _, rejoin := g.deposed()
 		get, looks := g.op("GET k"), 0
 		w := new(resp.Writer)
@@ -81,6 +93,7 @@ func TestReadIsProvedInItsOwnTerm(t *testing.T) {
 // Likewise what WATCH notes and the index that a replica reads at, which are looked up by proved.
 func TestLookIsProvedInItsOwnTerm(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		g.readByLease() // only then does a look come before its proof
 		l, acked, rejoin := g.deposed()
 		var note fsm.Watch
 		var index uint64
@@ -275,6 +288,7 @@ func TestReadThatIsGivenUpKeepsItsArguments(t *testing.T) {
 // What it reads then is not proved.
 func TestLookAtADroppedStateIsNotProved(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
+		g.readByLease() // only then does a look come before its proof
 		l, acked, rejoin := g.deposed()
 		looks, index := 0, uint64(0)
 		var state *fsm.Machine

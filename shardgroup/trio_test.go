@@ -36,6 +36,7 @@ type trio struct {
 	room    atomic.Pointer[func(s *testMember) int64] // nil: disks have room
 
 	applying atomic.Pointer[func(s *testMember)] // nil, or called before each entry
+	reads    atomic.Uint32                       // a ReadConsistency; by default ReadQuorum, as in a node
 	memory   atomic.Pointer[fsm.MemoryRules]     // nil: no maxmemory
 
 	cutOff atomic.Bool                  // the metadata group takes no changes
@@ -169,6 +170,9 @@ func (g *trio) open(name string, founds bool) {
 	g.start(s, g.Map().Group(testGroup).Witness == s.node, founds)
 }
 
+// readByLease makes all members read as with read-consistency lease.
+func (g *trio) readByLease() { g.reads.Store(uint32(ReadLease)) }
+
 // restart stops a member and opens it again.
 func (g *trio) restart(s *testMember) {
 	g.t.Helper()
@@ -238,7 +242,7 @@ func (g *trio) openMember(s *testMember, witness, founds bool) {
 		ID: testGroup, Node: s.node, ServerID: id, Witness: witness, NodeTimeout: time.Second,
 		RequestTimeout: 5 * time.Second,
 		Clock:          func() int64 { return time.Now().UnixMilli() + s.skew.Load() },
-		Reads:          func() ReadConsistency { return ReadLease },
+		Reads:          func() ReadConsistency { return ReadConsistency(g.reads.Load()) },
 	})
 	if err != nil {
 		g.t.Fatal(err)
