@@ -56,13 +56,10 @@ func TestDiff(t *testing.T) {
 // writes, and have those too after another start.
 func TestFormat2Opens(t *testing.T) {
 	for _, name := range []string{"fresh", "lone", "clean", "killed", "bolt", "migrating",
-		"takeover", "rebuild", "skipped"} {
+		"takeover", "takeover-killed", "rebuild", "claims", "skipped"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			dirs, want := Unpack(t, "format2/"+name), Want(t, "format2/"+name)
-			synctest.Test(t, func(t *testing.T) {
-				// Virtual time begins in 2000, before the archives were written.
-				time.Sleep(time.Until(time.Date(2027, time.February, 1, 0, 0, 0, 0, time.UTC)))
+			simulate(t, "format2/"+name, func(t *testing.T, dirs []string, want Contents) {
 				c := start(t, dirs)
 				c.await(want)
 				if name == "fresh" {
@@ -78,6 +75,16 @@ func TestFormat2Opens(t *testing.T) {
 	}
 }
 
+// simulate unpacks an archive, and runs a test on it in virtual time.
+func simulate(t *testing.T, name string, test func(t *testing.T, dirs []string, want Contents)) {
+	dirs, want := Unpack(t, name), Want(t, name)
+	synctest.Test(t, func(t *testing.T) {
+		// Virtual time begins in 2000, before the archives were written.
+		time.Sleep(time.Until(time.Date(2027, time.February, 1, 0, 0, 0, 0, time.UTC)))
+		test(t, dirs, want)
+	})
+}
+
 // cluster runs nodes on real files and a network in memory, where they keep their stored addresses.
 type cluster struct {
 	t     *testing.T
@@ -90,15 +97,21 @@ func start(t *testing.T, dirs []string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, host: memnet.New().Host("127.0.0.1")}
 	t.Cleanup(c.kill)
+	c.add(dirs...)
+	return c
+}
+
+// add starts further nodes.
+func (c *cluster) add(dirs ...string) {
+	c.t.Helper()
 	for _, dir := range dirs {
-		n, port, err := startNode(t, c.host, dir)
+		n, port, err := startNode(c.t, c.host, dir)
 		if err != nil {
-			t.Fatal(err)
+			c.t.Fatal(err)
 		}
 		c.nodes = append(c.nodes, n)
 		c.addrs = append(c.addrs, fmt.Sprintf("127.0.0.1:%d", port))
 	}
-	return c
 }
 
 func startNode(t *testing.T, host *memnet.Host, dir string) (n *node.Node, port int, err error) {
@@ -144,8 +157,14 @@ func (c *cluster) must(addr string, words ...string) {
 // await waits until the cluster is settled and has these contents on all nodes.
 func (c *cluster) await(want Contents) {
 	c.t.Helper()
+	c.until(func() error { return c.check(want) })
+}
+
+// until repeats a check until it passes.
+func (c *cluster) until(check func() error) {
+	c.t.Helper()
 	deadline := time.Now().Add(time.Minute)
-	for err := c.check(want); err != nil; err = c.check(want) {
+	for err := check(); err != nil; err = check() {
 		if time.Now().After(deadline) {
 			c.t.Fatal(err)
 		}
