@@ -28,7 +28,8 @@ import (
 //
 //   - whose stamp lacks the record (bus.ErrOldCopy), or
 //   - if the node still answers at its address, as another process (bus.ErrStillRuns). That also
-//     holds across incarnations: a copy of the config file alone looks like a lost disk.
+//     holds across incarnations: a copy of the config file alone looks like a lost disk. But an
+//     incarnation that the cluster has replaced does not count against its successor.
 //
 // A process that is refused writes a note and exits, if it accepts the peer itself. Otherwise
 // copies of several nodes could stop the originals.
@@ -43,8 +44,8 @@ import (
 
 // StampDeps is what Stamps needs of its node.
 type StampDeps struct {
-	// Addr returns the newest known bus address of a node, "" if the map lacks it.
-	Addr func(slotmap.NodeID) string
+	// Listed returns a node as the map has it, with its newest known address; nil if it has none.
+	Listed func(slotmap.NodeID) *slotmap.Node
 	// Ask is bus.AskStamp with a short time-out.
 	Ask func(addr string) (bus.Greeting, error)
 	// Disconnect closes all connections with a node.
@@ -81,12 +82,18 @@ func LoadStamps(i *Identity, d StampDeps) (*Stamps, error) {
 	maps.Copy(s.records, f.Peers)
 	var id [8]byte
 	_, _ = crand.Read(id[:]) // it never fails
-	s.own.Store(&stamp{binary.BigEndian.Uint64(id[:]) | 1, f.Runs})
+	s.own.Store(&stamp{process: binary.BigEndian.Uint64(id[:]) | 1, runs: f.Runs})
 	return s, nil
 }
 
 // Own implements bus.Stamps.
-func (s *Stamps) Own() []byte { return s.own.Load().encode() }
+func (s *Stamps) Own() []byte {
+	own := *s.own.Load()
+	if r := s.identity.Record(); r.Replaces == "" && len(r.LostToo) > 0 {
+		own.replaced = hashOf(r.LostToo[len(r.LostToo)-1])
+	}
+	return own.encode()
+}
 
 // IsCounted reports whether the file has this process's run.
 func (s *Stamps) IsCounted() bool { return s.own.Load().isCounted() }
@@ -175,11 +182,18 @@ func (s *Stamps) judge(g bus.Greeting, peer stamp) error {
 	if peer.process == current || !known && peer.process == seen.ID {
 		return nil
 	}
-	addr := s.deps.Addr(id)
-	if addr != "" && addr != g.Dialed && s.otherRuns(id, addr, peer.process) {
-		return fmt.Errorf("%w, at %s", bus.ErrStillRuns, addr)
+	listed := s.deps.Listed(id)
+	if listed == nil || listed.BusAddr() == g.Dialed {
+		return nil
 	}
-	return nil
+	other := s.findOther(id, listed.BusAddr(), peer.process)
+	// This node's map may not have the successor yet, and the successor may not have the answer.
+	replaced := other != g.Incarnation &&
+		(listed.Incarnation == g.Incarnation || peer.replaced == hashOf(other))
+	if other == "" || replaced {
+		return nil
+	}
+	return fmt.Errorf("%w, at %s", bus.ErrStillRuns, listed.BusAddr())
 }
 
 // record notes a process that has passed, and closes the connections of the one before it.
@@ -200,15 +214,16 @@ func (s *Stamps) record(g bus.Greeting, peer stamp) error {
 	return nil
 }
 
-// search is a call of otherRuns that is under way.
+// search is a call of findOther that is under way.
 type search struct {
 	done  chan struct{}
-	found bool
+	found string
 }
 
-// otherRuns reports whether the node answers at addr as another process than the given one.
-// Callers share one call: a process that starts makes several connections at once.
-func (s *Stamps) otherRuns(id slotmap.NodeID, addr string, process uint64) bool {
+// findOther returns the incarnation under which the node answers at addr, if it does so as another
+// process than the given one; else "". Callers share one call: a process that starts makes several
+// connections at once.
+func (s *Stamps) findOther(id slotmap.NodeID, addr string, process uint64) (incarnation string) {
 	s.mu.Lock()
 	q, shared := s.searches[process]
 	if !shared {
@@ -226,8 +241,10 @@ func (s *Stamps) otherRuns(id slotmap.NodeID, addr string, process uint64) bool 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.searches, process)
-	q.found = err == nil && malformed == nil && slotmap.NodeID(g.Node) == id &&
-		other.process != process && s.isEstablished(g, other)
+	if err == nil && malformed == nil && slotmap.NodeID(g.Node) == id &&
+		other.process != process && s.isEstablished(g, other) {
+		q.found = g.Incarnation
+	}
 	return q.found
 }
 

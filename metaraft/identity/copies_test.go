@@ -19,6 +19,7 @@ type process struct {
 	*Stamps
 	t            *testing.T
 	finds        *process // answers at every address; nil: nobody does
+	lists        string   // the incarnation of every node in its map
 	failed       error
 	disconnected int
 }
@@ -28,7 +29,7 @@ func runOn(t *testing.T, s persistence.Storage) *process {
 	p := &process{t: t}
 	var err error
 	p.Stamps, err = LoadStamps(start(t, s), StampDeps{
-		Addr: func(slotmap.NodeID) string { return "address" },
+		Listed: func(slotmap.NodeID) *slotmap.Node { return &slotmap.Node{Incarnation: p.lists} },
 		Ask: func(string) (bus.Greeting, error) {
 			if p.finds == nil {
 				return bus.Greeting{}, errors.New("no answer")
@@ -107,6 +108,28 @@ func TestCloneBesideItsOriginal(t *testing.T) {
 		peer.finds = original
 		peer.judges(runOn(t, files), bus.ErrStillRuns)
 		peer.judges(original, nil)
+	}
+}
+
+// A node has rejoined without its data, while its former machine runs at the listed address. Either
+// the peer or the successor may be the first to learn of that.
+func TestReplacedIncarnationStopsNoSuccessor(t *testing.T) {
+	for _, peerKnows := range []bool{true, false} {
+		disk, peer := memstore.New(), runOn(t, memstore.New())
+		former := runOn(t, disk).raise()
+		clustered(t, disk, former.identity.Record(), true)
+		successor := runOn(t, onlyConfig(t, disk))
+		r := successor.identity.Record()
+		peer.finds, peer.lists = former, r.Replaces
+		peer.judges(successor, bus.ErrStillRuns)
+		if peerKnows {
+			peer.lists = r.Incarnation
+		} else {
+			must(t, successor.identity.Move(r.Cluster, r.Key, r.Map))
+		}
+		peer.judges(successor, nil)
+		peer.finds, peer.lists = successor, r.Incarnation
+		peer.judges(former, bus.ErrStillRuns)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"hash/crc64"
 	"io/fs"
 	"slices"
 
@@ -26,12 +27,23 @@ type run struct {
 	Count uint64 `json:"count"`
 }
 
-const runBytes = 16
+// The sizes in an encoded stamp.
+const (
+	headBytes = 16 // process and replaced
+	runBytes  = 16
+)
 
 // stamp is what a process says of itself.
 type stamp struct {
 	process uint64 // the id of its run; 0: it has sent no stamp
 	runs    []run  // those in its file, oldest first; its own is the last once it is counted
+
+	// replaced is hashOf the incarnation whose place the cluster has given to this one; 0: none.
+	replaced uint64
+}
+
+func hashOf(incarnation string) uint64 {
+	return crc64.Checksum([]byte(incarnation), crc64.MakeTable(crc64.ISO))
 }
 
 // last is what a peer records of the stamp; the zero run if it has none.
@@ -58,11 +70,11 @@ func (s stamp) raised() stamp {
 		runs = runs[:len(runs)-1]
 	}
 	runs = append(runs, next)
-	return stamp{s.process, runs[max(0, len(runs)-maxRuns):]}
+	return stamp{process: s.process, runs: runs[max(0, len(runs)-maxRuns):]}
 }
 
 func (s stamp) encode() []byte {
-	b := binary.BigEndian.AppendUint64(nil, s.process)
+	b := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, s.process), s.replaced)
 	for _, r := range s.runs {
 		b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, r.ID), r.Count)
 	}
@@ -73,11 +85,11 @@ func decodeStamp(b []byte) (s stamp, err error) {
 	if len(b) == 0 {
 		return s, nil
 	}
-	if len(b)%runBytes != 8 || len(b)/runBytes > maxRuns {
+	if size := len(b) - headBytes; size < 0 || size%runBytes != 0 || size > maxRuns*runBytes {
 		return s, errors.New("malformed stamp")
 	}
-	s.process = binary.BigEndian.Uint64(b)
-	for r := range slices.Chunk(b[8:], runBytes) {
+	s.process, s.replaced = binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])
+	for r := range slices.Chunk(b[headBytes:], runBytes) {
 		s.runs = append(s.runs, run{binary.BigEndian.Uint64(r), binary.BigEndian.Uint64(r[8:])})
 	}
 	return s, nil

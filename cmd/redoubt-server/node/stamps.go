@@ -38,11 +38,11 @@ func (v *addresses) loadStamps() (err error) {
 		return n.ID != v.topology.Self() && !n.Failed
 	}))
 	v.stamps, err = identity.LoadStamps(v.identity, identity.StampDeps{
-		Addr: func(id slotmap.NodeID) string {
+		Listed: func(id slotmap.NodeID) *slotmap.Node {
 			if n := v.topology.Map().Node(id); n != nil {
-				return v.busAddr(n)
+				return v.newest(n)
 			}
-			return ""
+			return nil
 		},
 		Ask: func(addr string) (bus.Greeting, error) {
 			ctx, cancel := v.dialForDeadline(addr, greetTimeout)

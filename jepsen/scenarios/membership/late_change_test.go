@@ -67,14 +67,13 @@ func TestRelayedChangeGivenUpEarlyIsNotRun(t *testing.T) {
 			c.Net.HealBoth(c.Name(from), c.Name(via))
 			time.Sleep(10 * time.Second)                // its other connections are given up
 			simtest.Do(t, c, from, "FUNCTION", "FLUSH") // the connection to the leader is in use
-			// The node first has its address confirmed by an empty change. Each of the two changes
-			// takes two calls, one to find a relay and one through it. The link is cut before the
-			// last call.
+			// The change takes two calls, one to find a relay and one through it. The link is cut
+			// before the last one.
 			const call = 300 * time.Millisecond
 			c.Net.Delay(c.IP(from), c.IP(via), call)
 			answer, began := make(chan error), time.Now()
 			go func() { answer <- c.Call(from, "FUNCTION", "FLUSH").Err }()
-			time.Sleep(3 * call)
+			time.Sleep(call)
 			c.Net.CutBoth(c.Name(via), c.Name(leader))
 			if stops {
 				time.Sleep(2 * call) // the change is on its way
