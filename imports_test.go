@@ -41,6 +41,8 @@ func rules() map[string][]string {
 		"metaraft": {"shardgroup/replica", "shardgroup/bus", "persistence", "slotmap"},
 		"metaraft/identity": {"metaraft", "shardgroup", "shardgroup/bus", "persistence",
 			"slotmap"},
+		"metaraft/recovery": {"fsm/command", "metaraft", "metaraft/identity", "persistence",
+			"shardgroup", "shardgroup/bus", "shardgroup/replica", "slotmap"},
 		"resp/server/config":   {"resp"},
 		"resp/server/acl":      {"resp", "fsm/command"},
 		"resp/server/certs":    {"resp/server/config"},

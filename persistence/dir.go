@@ -294,6 +294,19 @@ func (d *Dir) RemoveGroup(name string) error {
 	return d.withClosedGroup("remove", name, disk.RemoveDir)
 }
 
+// RenameGroup gives a group that is not open a name that no other has.
+func (d *Dir) RenameGroup(name, to string) error {
+	if err := disk.CheckName(to); err != nil {
+		return err
+	}
+	return d.withClosedGroup("rename", name, func(path string) error {
+		if err := os.Rename(path, d.group(to)); err != nil { // it refuses to replace a directory
+			return err
+		}
+		return disk.SyncDir(filepath.Dir(path))
+	})
+}
+
 // withClosedGroup calls do with the path of a group, which is not open and cannot be opened
 // meanwhile. verb names the operation in errors.
 func (d *Dir) withClosedGroup(verb, name string, do func(path string) error) error {

@@ -30,6 +30,9 @@ type Storage interface {
 	RemoveGroup(name string) error
 	GroupNames() ([]string, error)
 
+	// RenameGroup gives a closed group a name that no other has, atomically and durably.
+	RenameGroup(name, to string) error
+
 	// SetAsideGroup takes a group out of use as RemoveGroup does, but keeps its files for the
 	// operator. SetAsideSize tells how much is kept so.
 	SetAsideGroup(name string) error

@@ -25,7 +25,7 @@ import (
 //	answer:    length of the description, description, bytes       the length in 4 bytes
 //
 // An answer without bytes is the end. If the description changes, the source has another snapshot
-// by now, and the copy fails. The TAKEOVER has requests of its own, with the same answers.
+// by now, and the copy fails. A recovery has requests of its own, with the same answers.
 
 const (
 	// copyPart is how many bytes a part has.

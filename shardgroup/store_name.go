@@ -10,6 +10,7 @@ import (
 const (
 	dataPrefix    = "group-"
 	witnessPrefix = "witness-"
+	seedPrefix    = "seed-"
 )
 
 // StoreName names a member's store in its node's data directory.
@@ -46,4 +47,10 @@ func ParseStoreName(name string) (n StoreName, ok bool) {
 		ok = ok && err == nil
 	}
 	return n, ok
+}
+
+// SeedName names the store in which a recovery builds a group's seed. The names of all seeds of the
+// group begin with SeedName(id, "").
+func SeedName(id slotmap.GroupID, plan string) string {
+	return seedPrefix + string(id) + "." + plan
 }

@@ -78,6 +78,12 @@ func applier(k Kind) func(*draft, Change) error {
 		return applyTakeover
 	case KindSkipEntry:
 		return applySkipEntry
+	case KindBeginRecovery:
+		return applyBeginRecovery
+	case KindFinishRecovery:
+		return applyFinishRecovery
+	case KindCancelRecovery:
+		return applyCancelRecovery
 	case KindRaiseLevel:
 		return applyRaiseLevel
 	case KindBeginMigrations:
@@ -166,6 +172,7 @@ func (d *draft) finish() *Map {
 	if d.slotDirty {
 		d.reindex()
 	}
+	d.cancelOutdated()
 	next := d.Map
 	next.Version++
 	return &next

@@ -49,6 +49,9 @@ const (
 	KindSetDiskFull      Kind = "set-disk-full"
 	KindAskWitness       Kind = "ask-witness"
 	KindSetDiskHangs     Kind = "set-disk-hangs"
+	KindBeginRecovery    Kind = "begin-recovery"
+	KindFinishRecovery   Kind = "finish-recovery"
+	KindCancelRecovery   Kind = "cancel-recovery"
 )
 
 // Change is one step from a Map to the next. Which fields count depends on the kind; make changes
@@ -75,7 +78,8 @@ type Change struct {
 	Incarnation string  `json:"incarnation,omitempty"`
 	Old         string  `json:"old,omitempty"` // the incarnation that is replaced
 
-	Lost []NodeID `json:"lost,omitempty"` // Takeover
+	Lost []NodeID `json:"lost,omitempty"` // BeginRecovery
+	Plan string   `json:"plan,omitempty"` // the id of a recovery
 
 	By         GroupID `json:"by,omitempty"`         // see MadeBy
 	Generation uint64  `json:"generation,omitempty"` // of By

@@ -78,6 +78,9 @@ func checkGroups(m *Map) error {
 			return fmt.Errorf("group %s, generation %d, was rebuilt from %s, which is not a member",
 				g.ID, g.Generation, g.Origin)
 		}
+		if g.Recovery != nil && !slices.Contains(g.Members, g.Recovery.Origin) {
+			return fmt.Errorf("group %s is sealed for %s, which is not a member", g.ID, g.Recovery.Origin)
+		}
 		if !increasing(g.Former, func(id NodeID) string { return string(id) }) ||
 			slices.ContainsFunc(g.Former, func(id NodeID) bool { return m.Node(id) == nil }) {
 			return fmt.Errorf("former members of group %s are unknown or not sorted", g.ID)

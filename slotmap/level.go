@@ -51,6 +51,7 @@ const (
 	//   - AddNode fails with ErrUsers if the joining node would lose a user.
 	//   - The map remembers removed nodes, and AddNode refuses them without Change.Again.
 	//   - A map lists the clusters that it succeeds (Recovered), and a config file may have a seal.
+	//   - Recoveries of one group: Group.Recovery, Group.Seed, and their three kinds of changes.
 	LevelThird Level = 3
 
 	// BaseLevel is known to every build that can run beside this one, so what it adds is written

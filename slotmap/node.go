@@ -187,15 +187,19 @@ type Group struct {
 	// their votes and logs.
 	Former []NodeID `json:"former,omitempty"`
 
-	// Generation grows when the group is rebuilt from one member (FAILOVER TAKEOVER), the origin:
-	// what is left of an older generation must not act any more. Origin is "" once that member has
-	// left the group, or if a rebuilt map has missed the TAKEOVER.
+	// Generation grows when a recovery founds the group's successor: what is left of an older
+	// generation must not act any more. Origin is the member that it began with, "" once that has left
+	// the group. Seed is the id of that recovery, "" if a TAKEOVER of release 0.2.0 began it.
 	Generation uint64 `json:"generation,omitempty"`
 	Origin     NodeID `json:"origin,omitempty"`
+	Seed       string `json:"seed,omitempty"`
+
+	// Recovery is the plan for which the group is sealed, nil if there is none.
+	Recovery *Recovery `json:"recovery,omitempty"`
 
 	// OlderWitnesses lists, sorted, the nodes that may have been witnesses of older generations, until
 	// this one has a leader. Their logs may have writes that the origin lacks. They may have left the
-	// map since. It is empty below LevelSecond.
+	// map since. Only a TAKEOVER of release 0.2.0 fills it.
 	OlderWitnesses []NodeID `json:"older_witnesses,omitempty"`
 
 	// Skipped are the entries of the group's log, by index, that no member may apply (see
@@ -204,7 +208,7 @@ type Group struct {
 }
 
 // MayNeed reports whether the group may need the vote or the log of a node besides its members: of
-// its witness, a former member or witness, or a witness from which a TAKEOVER has yet to copy.
+// its witness, a former member or witness, or one of OlderWitnesses.
 func (g *Group) MayNeed(id NodeID) bool {
 	return g.Witness == id || slices.Contains(g.Former, id) || slices.Contains(g.OlderWitnesses, id)
 }

@@ -99,6 +99,7 @@ func (m *Map) Recovered(committed *Map, s Survey) (first *Map, released []Range)
 // recoverGroup makes a group's entry fit its log.
 func (d *draft) recoverGroup(id GroupID, s Survey) {
 	g, log := d.editGroup(id), s.Logs[id]
+	g.Recovery = nil
 	lost := func(id NodeID) bool { return slices.Contains(s.Lost, id) }
 	switch {
 	case log == nil: // it has no leader to remove these nodes, so they could not be forgotten
@@ -106,9 +107,7 @@ func (d *draft) recoverGroup(id GroupID, s Survey) {
 			g.Witness = ""
 		}
 	case log.Origin != "":
-		g.Leader, g.Witness, g.AsksWitness = "", "", false
-		g.Former, g.OlderWitnesses, g.Skipped = nil, nil, nil
-		g.Generation, g.Origin = log.Generation, log.Origin
+		d.beginGeneration(id, log.Origin, s.Cluster, log.Generation)
 	default:
 		g.Generation = log.Generation
 		for _, e := range log.Skipped {

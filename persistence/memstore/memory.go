@@ -286,6 +286,31 @@ func (m *Memory) begin(name string, o persistence.GroupOptions) (*memorySession,
 // RemoveGroup deletes a group.
 func (m *Memory) RemoveGroup(name string) error { return m.remove(name, false) }
 
+// RenameGroup gives a group that is not open a name that no other has.
+func (m *Memory) RenameGroup(name, to string) error {
+	if err := disk.CheckName(to); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var err error
+	switch g := m.groups[name]; {
+	case m.down:
+		return persistence.ErrClosed
+	case g == nil:
+		err = fs.ErrNotExist
+	case g.session != nil:
+		err = persistence.ErrGroupOpen
+	case m.groups[to] != nil:
+		err = fs.ErrExist
+	default:
+		m.groups[to] = g
+		delete(m.groups, name)
+		return nil
+	}
+	return fmt.Errorf("rename group %s: %w", name, err)
+}
+
 // SetAsideGroup takes a group out of use, and keeps it for SetAside.
 func (m *Memory) SetAsideGroup(name string) error { return m.remove(name, true) }
 

@@ -276,3 +276,9 @@ func (n *toyNode) SaveConfig(context.Context) error { return nil }
 
 // errNoKeysMove is what a toy answers to all that has to do with migrations.
 var errNoKeysMove = errors.New("ERR this node is a toy")
+
+func (n *toyNode) PrepareRecovery(context.Context, []slotmap.NodeID, bool) ([]string, error) {
+	return []string{"plan 7f3e: nothing"}, nil
+}
+func (n *toyNode) CommitRecovery(context.Context, string) error { return nil }
+func (n *toyNode) CancelRecovery(context.Context, string) error { return nil }

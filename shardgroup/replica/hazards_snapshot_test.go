@@ -15,7 +15,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
-	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
 
@@ -345,10 +344,8 @@ func TestWrongTailEndsWithTheSnapshot(t *testing.T) {
 				t.Error("it votes for a candidate that lacks a part of the snapshot")
 			}
 			old.crash()
-			state, fresh := &list{}, openStore(t, memstore.New(), "fresh")
-			old.edit(func(store *persistence.GroupStore) error {
-				return Recover(store, fresh, old.options.ID, 1, nil, state, slog.New(slog.DiscardHandler))
-			})
+			state := &list{}
+			old.edit(func(store *persistence.GroupStore) error { return readInto(state, store) })
 			if !slices.Equal(state.all(), g.acked) {
 				t.Errorf("recovered %q", state.all())
 			}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"slices"
 	"strings"
 	"syscall"
@@ -15,7 +14,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
-	"github.com/redoubtdb/redoubt/persistence/memstore"
 )
 
 // A learner that lags is not promoted, one with a long way to go catches up by
@@ -381,9 +379,7 @@ func TestOlderSnapshotIsNoSubstitute(t *testing.T) {
 			_ = r.Shutdown()
 		}
 		d.Store.Snapshots = busySnapshots{newest}
-		fresh := openStore(t, memstore.New(), "fresh")
-		err := Recover(d.Store, fresh, l.options.ID, 1, nil, &list{}, slog.New(slog.DiscardHandler))
-		if err == nil {
+		if err := readInto(&list{}, d.Store); err == nil {
 			t.Error("recovered from an older snapshot")
 		}
 		d.Store.Snapshots = newest

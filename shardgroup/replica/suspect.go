@@ -324,14 +324,6 @@ func (s *suspects) restored(index uint64) {
 	}
 }
 
-// giveUp skips the entry at which this member is held, now and at all later starts: the process may
-// die at another entry after it. It is for the member from which the operator rebuilds a group.
-func (s *suspects) giveUp(e Entry) {
-	s.learn(append(s.skipped, e))
-	s.write(s.marks.Sync)
-	s.endHold()
-}
-
 func (s *suspects) endHold() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -128,7 +128,9 @@ func (r *reader) isOutdated(base *member, members []*member) bool {
 // if the logs of all voters are here, or else if those that are missing, empty or torn are no
 // majority: the members elect by the same rule (replica/torn.go). If it may not, gap says why.
 func completeLog(base *member, peers []*member) (gap string, err error) {
-	err = replica.Continue(base.GroupStore, peers[0].GroupStore)
+	err = replica.Continue(base.GroupStore, func(after replica.Entry) ([]byte, error) {
+		return replica.EntriesAfter(peers[0].GroupStore, after)
+	})
 	if errors.Is(err, replica.ErrCompacted) {
 		return fmt.Sprintf("%s has later writes than %s, but not all that lie between",
 			peers[0].path(), base.path()), nil

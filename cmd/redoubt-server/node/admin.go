@@ -14,6 +14,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/recovery"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
@@ -51,6 +52,7 @@ type admin struct {
 	groups     *groups
 	saves      *saves
 	membership *membership
+	recovery   *recovery.Group
 	sleep      *debugSleep
 	late       lateNodes
 	rewriting  sync.Mutex // held while the config file is replaced

@@ -215,6 +215,7 @@ func (gs *groups) wipe(hard bool, removals map[*shardgroup.Group]removal) error 
 		proofs[s.store()] = removals[g].proof(g)
 		gs.stopGroup(s) // keep the data until the config file has the new identity
 	}
+	gs.unsealAll()
 	last := gs.topology.Map()
 	ended := len(last.Nodes()) == 1 && last.Node(gs.topology.Self()) != nil
 	proofs[metaStore(last)] = identity.Proof{Confirmed: last.Node(gs.topology.Self()) == nil}

@@ -16,11 +16,15 @@ import (
 // Failover implements CLUSTER FAILOVER: leadership is handed to this node.
 func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error {
 	g := ad.shard.group.Load()
-	if g == nil || g.Leading() && g.Held() == 0 {
-		return replyError(cluster.ErrFailoverMaster)
+	serves := g != nil && g.Leading() && g.Held() == 0
+	if mode == cluster.FailoverTakeover && !serves {
+		if hasMaster, err := ad.takeover(ctx); !hasMaster {
+			return err
+		}
+		g, mode = ad.groups.ownMember(), cluster.FailoverGraceful
 	}
-	if mode == cluster.FailoverTakeover {
-		return replyError("ERR TAKEOVER is not available")
+	if g == nil || serves {
+		return replyError(cluster.ErrFailoverMaster)
 	}
 	if mode == cluster.FailoverGraceful && ad.groups.awaitLeader(ctx, g) == ad.topology.Self() {
 		if g.Replica().Stalled() { // Raft stands still, and names this node whoever leads by now

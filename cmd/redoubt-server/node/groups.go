@@ -62,10 +62,12 @@ func memberKeyOf(g *shardgroup.Group) memberKey {
 }
 
 // store names the member's store: what a witness has on disk is of no use to a data member.
-func (s memberKey) store() string {
+func (s memberKey) store() string { return s.storeName().String() }
+
+func (s memberKey) storeName() shardgroup.StoreName {
 	return shardgroup.StoreName{
 		Group: s.group, Generation: s.generation, Witness: s.role == roleWitness,
-	}.String()
+	}
 }
 
 // serverID is the name of this node in the member's group.
@@ -123,7 +125,8 @@ type groups struct {
 	lacksSpace    bool       // something could not be started or written since the disk is full
 	retryAt       retryTimes // of members that have found the disk full
 
-	undeleted map[memberKey]identity.Proof // stores that wait for space to be removed
+	sealed    map[slotmap.GroupID]sealedGroup // see sealed.go
+	undeleted map[memberKey]identity.Proof    // stores that wait for space to be removed
 }
 
 // close stops all members for good.
@@ -131,6 +134,7 @@ func (gs *groups) close() {
 	gs.mu.lock()
 	defer gs.mu.unlock()
 	gs.closing = true
+	gs.unsealAll()
 	for s := range gs.open {
 		gs.stopGroup(s)
 	}
@@ -203,6 +207,7 @@ func (gs *groups) reconcile() (settled bool) {
 	if gs.awaitsNewerMap(m) {
 		return false
 	}
+	sealed := gs.followSeals(m)
 	gs.retryDeletions(m)
 	gs.unshelve(m)
 	lacksSpace, err := gs.startFormerMembers(m)
@@ -220,7 +225,7 @@ func (gs *groups) reconcile() (settled bool) {
 		}
 	}
 	for _, s := range gs.missing(m) {
-		waits, err := gs.tryStart(s)
+		waits, err := gs.tryStart(m, s)
 		if err != nil {
 			gs.fail(err)
 			return false
@@ -230,7 +235,7 @@ func (gs *groups) reconcile() (settled bool) {
 	if gs.lacksSpace = lacksSpace; !lacksSpace {
 		clear(gs.retryAt)
 	}
-	gs.formerStarted = !lacksSpace // a member waiting for space may become a former member
+	gs.formerStarted = !lacksSpace && !sealed // a member that waits may be a former one by then
 	gs.useOwnGroup(m)
 	return gs.dropOlder(m) && len(removals) == 0 && !lacksSpace
 }
@@ -245,7 +250,7 @@ func (gs *groups) missing(m *slotmap.Map) []memberKey {
 		role := roleOf(m, self, g.ID)
 		s := memberKey{g.ID, role, g.Generation}
 		switch {
-		case gs.open[s] != nil, gs.hasLater(s):
+		case gs.open[s] != nil, gs.hasLater(s), gs.sealOf(m, g.ID) != "":
 		case role == roleWitness:
 			witnesses = append(witnesses, s)
 		case role == roleData:
@@ -310,12 +315,13 @@ func (gs *groups) unshelve(m *slotmap.Map) {
 	}
 }
 
-// dropOlder sets the stores of ended generations aside. It reports whether none is left. Those of a
-// group that is still without a leader stay, for a recovery. The caller holds mu.
+// dropOlder sets the stores of ended generations aside. It reports whether none is left. A TAKEOVER
+// of release 0.2.0 may not have copied them yet. Then they stay, for a recovery. The caller holds mu.
 func (gs *groups) dropOlder(m *slotmap.Map) bool {
 	for s := range gs.shelved {
 		g := m.Group(s.group)
-		if g != nil && (s.generation > g.Generation || g.Leader == "") {
+		if g != nil && (s.generation > g.Generation || g.Seed == "" && g.Leader == "") ||
+			gs.sealOf(m, s.group) != "" {
 			continue
 		}
 		gs.log.Info("removing what is left of an older generation of the group", "group", s.group)
@@ -343,7 +349,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 	})
 	for _, s := range members {
 		switch {
-		case gs.open[s] != nil, gs.isUndeleted(s):
+		case gs.open[s] != nil, gs.isUndeleted(s), gs.sealOf(m, s.group) != "":
 			continue
 		case m.Group(s.group) == nil:
 			gs.absent = append(gs.absent, s)
@@ -354,7 +360,7 @@ func (gs *groups) startFormerMembers(m *slotmap.Map) (lacksSpace bool, err error
 		case roleOf(m, gs.identity.Record().Node, s.group) == s.role, gs.hasLater(s):
 			continue
 		}
-		waits, err := gs.tryStart(s)
+		waits, err := gs.tryStart(m, s)
 		if err != nil {
 			return false, err
 		}
@@ -441,12 +447,12 @@ func (gs *groups) openStore(s memberKey) (*persistence.GroupStore, error) {
 
 // tryStart is startGroup, but returns no error for a full disk (space.go). Then reconcile tries
 // again. The caller holds mu.
-func (gs *groups) tryStart(s memberKey) (lacksSpace bool, err error) {
+func (gs *groups) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err error) {
 	began := time.Now()
 	if began.Before(gs.retryAt[s]) {
 		return true, nil
 	}
-	err = gs.startGroup(s)
+	err = gs.startGroup(m, s)
 	switch {
 	case persistence.IsDiskFull(err):
 		gs.retryAt[s] = time.Now().Add(retryDelay(time.Since(began)))
@@ -470,9 +476,13 @@ func (gs *groups) saveNewGeneration(s memberKey) error {
 	return gs.saveMapLocked()
 }
 
-// startGroup opens this node's member of a group. The caller holds mu.
-func (gs *groups) startGroup(s memberKey) error {
+// startGroup opens this node's member of a group; m is the map by which the caller has decided on
+// that. The caller holds mu.
+func (gs *groups) startGroup(m *slotmap.Map, s memberKey) error {
 	if err := gs.saveNewGeneration(s); err != nil {
+		return err
+	}
+	if err := gs.takeSeed(m, s); err != nil {
 		return err
 	}
 	store, err := gs.openStore(s)

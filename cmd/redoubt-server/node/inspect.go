@@ -9,6 +9,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/recovery"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/resp/server/info"
@@ -51,6 +52,11 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 		out = append(out, status)
 	}
 	own := in.topology.myGroup(m)
+	if g := m.Group(own); g != nil && g.Recovery != nil && in.shard.group.Load() == nil {
+		out = append(out, cluster.GroupStatus{
+			Kind: cluster.GroupData, ID: own, State: "sealed", Pending: recovery.Advice(m, g),
+		})
+	}
 	var others []cluster.GroupStatus
 	for _, g := range in.groups.runningNow() {
 		switch {
@@ -400,7 +406,9 @@ func (in *inspector) leaderPending(m *slotmap.Map, g *shardgroup.Group) string {
 	case len(group.Members) == 1 && g.Replica().LastIndex() == 0:
 		return why + ", and this node, its only data member, has none of its log: " +
 			"start the nodes that are down; if that does not help, send this node " +
-			"CLUSTER FAILOVER TAKEOVER, or, if the group has no slots, REPLICATE another master"
+			"CLUSTER RECOVER PREPARE, or, if the group has no slots, REPLICATE another master"
+	case recovery.Advice(m, group) != "":
+		return why + ": " + recovery.Advice(m, group)
 	}
 	return why
 }

@@ -47,6 +47,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/lua"
 	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/metaraft/recovery"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -96,6 +97,7 @@ type Node struct {
 	groups     *groups
 	saves      *saves
 	membership *membership
+	seeds      *recovery.Seeds
 	admin      *admin
 	inspector  *inspector
 	peers      *peers
@@ -145,6 +147,7 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	}
 	cfg.Subscribe(n.groups.configChanged)
 	n.wg.Go(n.groups.reconcileLoop)
+	n.wg.Go(func() { n.admin.recovery.Run(n.ctx) })
 	n.wg.Go(n.groups.saveMapLoop)
 	n.wg.Go(n.membership.newerMapLoop)
 	n.wg.Go(n.membership.displacedLoop)
@@ -201,7 +204,7 @@ func compose(p *process, table *command.Table) (*Node, error) {
 		process:   p, identity: n.identity, topology: n.topology, addresses: n.addresses,
 		shard: n.shard, table: table, stats: &fsm.Stats{}, events: events, mu: newLock(),
 		open: make(map[memberKey]*shardgroup.Group), shelved: make(map[memberKey]bool),
-		retryAt: make(retryTimes),
+		retryAt: make(retryTimes), sealed: make(map[slotmap.GroupID]sealedGroup),
 	}
 	n.groups.rules.Store(memoryRules(&p.config.Load().Memory))
 	n.saves = &saves{process: p, shard: n.shard}
@@ -209,9 +212,18 @@ func compose(p *process, table *command.Table) (*Node, error) {
 		process: p, identity: n.identity, topology: n.topology, addresses: n.addresses,
 		shard: n.shard, groups: n.groups, forgotten: forgotten,
 	}
+	n.seeds = recovery.NewSeeds(recovery.SeedDeps{
+		Identity: n.identity, Storage: p.dep.Storage, Table: table, Room: p.diskRoom,
+		Engine:     func() string { return p.config.Load().Raft.LogEngine },
+		ReadSealed: n.groups.readSealed,
+	})
 	n.admin = &admin{
 		process: p, topology: n.topology, shard: n.shard, groups: n.groups, saves: n.saves,
 		membership: n.membership, sleep: sleep,
+		recovery: recovery.NewGroup(recovery.GroupDeps{
+			Topology: n.topology, Seeds: n.seeds, Member: n.shard.group.Load, Newest: p.newest,
+			NodeTimeout: p.nodeTimeout, Logger: p.log,
+		}),
 	}
 	n.inspector = &inspector{process: p, topology: n.topology, shard: n.shard, groups: n.groups,
 		saves: n.saves}
@@ -237,6 +249,8 @@ func (n *Node) startCluster() (greeted bool, err error) {
 	}
 	n.bus = b
 	n.membership.handleCalls()
+	n.seeds.Handle(b)
+	n.admin.recovery.Handle(b)
 	if err := n.ports.Open(n.config.Load().Cluster.BusPort, b.Listen); err != nil {
 		return false, fmt.Errorf("opening the cluster bus: %w", err)
 	}

@@ -69,14 +69,15 @@ func (gs *groups) reopen(g *shardgroup.Group, between func(*persistence.GroupSto
 	}
 	gs.stopGroup(s)
 	err := gs.withStore(s, between)
-	if err == nil {
-		err = gs.startGroup(s)
+	if m := gs.topology.Map(); err == nil && gs.sealOf(m, s.group) == "" {
+		err = gs.startGroup(m, s)
 	}
 	if err != nil {
 		gs.failUnlessFull(err)
 		gs.formerStarted = false // so that reconcile also retries a former member
 		return err
 	}
+	gs.formerStarted = gs.formerStarted && gs.open[s] != nil
 	gs.useOwnGroup(gs.topology.Map())
 	return nil
 }

@@ -55,7 +55,7 @@ const (
 		"have it"
 	errLastHolder = "ERR the node to be forgotten holds the only copy of its slots: move them " +
 		"first. If it is dead for good, give up their keys: send a new node CLUSTER REPLICATE " +
-		"with the id of the dead master, and then CLUSTER FAILOVER TAKEOVER"
+		"with the id of the dead master, and then CLUSTER RECOVER PREPARE"
 	errNotConfirmed = "ERR The change was not confirmed in time; it may still happen"
 )
 

@@ -271,3 +271,17 @@ func (d *desk) populate() {
 		slotmap.AssignSlots(groupOther, []slotmap.Range{{Start: 8192, End: slotmap.SlotCount - 1}}),
 	)
 }
+
+func (f *fakeAdmin) PrepareRecovery(
+	_ context.Context, lost []slotmap.NodeID, metadata bool,
+) ([]string, error) {
+	return []string{"plan 7f3e: a", "b"}, f.note("prepare %v %v", lost, metadata)
+}
+
+func (f *fakeAdmin) CommitRecovery(_ context.Context, plan string) error {
+	return f.note("commit %s", plan)
+}
+
+func (f *fakeAdmin) CancelRecovery(_ context.Context, plan string) error {
+	return f.note("cancel %s", plan)
+}

@@ -35,6 +35,11 @@ func memberCommands() []Command {
 			Summary:    "Makes this replica the master of its group",
 			Complexity: "O(1)",
 		}},
+		{Run: (*Handler).recoverGroups, Spec: &command.Spec{
+			Name: "recover", Arity: -3, Flags: flagsChange, Since: "7.0.0",
+			Summary:    "Founds successors of groups whose majority is gone for good",
+			Complexity: "O(N) for the N keys of such a group",
+		}},
 		{Run: (*Handler).reset, Spec: &command.Spec{
 			Name: "reset", Arity: -2, Flags: command.Admin | command.NoScript | command.Stale,
 			Since:      "3.0.0",

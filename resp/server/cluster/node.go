@@ -49,6 +49,7 @@ type Group interface {
 // what the client sees.
 type Admin interface {
 	Membership
+	Recovery
 	SlotAdmin
 	MigrationAdmin
 	EpochAdmin
@@ -180,7 +181,7 @@ const (
 type GroupStatus struct {
 	Kind          GroupKind
 	ID            slotmap.GroupID // "" for the metadata group
-	State         string          // leader, follower, candidate, stopped
+	State         string          // leader, follower, candidate, stopped, sealed
 	Leader        slotmap.NodeID  // "" unknown
 	Term          uint64
 	LastIndex     uint64 // newest entry in the log

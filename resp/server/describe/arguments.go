@@ -240,6 +240,8 @@ cluster|migrateslots +migration(SLOTSRANGE +range(start-slot:integer end-slot:in
 cluster|migration subcommand(+import=IMPORT(start-slot:integer end-slot:integer)|
   cancel=CANCEL(task-id=ID|ALL)|pause=PAUSE(task-id=ID|ALL)|resume=RESUME(task-id=ID|ALL)|
   status=STATUS(task-id=ID|ALL))
+cluster|recover subcommand(prepare=PREPARE([METADATA] [+node-id=LOST])|plan-id=COMMIT|
+  cancel=CANCEL([plan-id]))
 cluster|replicas node-id
 cluster|replicate node-id
 cluster|reset [hard_soft(HARD|SOFT)]

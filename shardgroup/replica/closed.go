@@ -8,61 +8,41 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
 )
 
-// Recover makes the first snapshot of a group that begins anew with one member: the state after all
-// that the old store has, its snapshot and its whole log, committed or not, with a configuration
-// that names this member alone. Where the old store has nothing it founds an empty group. Terms go
-// on above the given one. skipped is Options.Skipped: a store that has only a copy from a witness
-// has no marks. fsm must be empty; it is not used afterwards.
-//
-// The old store stays as it is, and the fresh one counts as blank until the last write. So Recover
-// can be repeated after a crash, and does nothing once it has completed. Only the old store's marks
-// change: an entry at which a member would be held (suspect.go) is skipped.
-func Recover(
-	old, fresh *persistence.GroupStore, id string, term uint64, skipped []Entry, fsm StateMachine,
-	log *slog.Logger,
+// What can be done with the store of a closed member: recoveries and imports read it, continue a
+// copy of it with another log, and found a group from the result.
+
+// Found writes the first snapshot of a group whose only member is id into a blank store. write
+// gives the state after the entry last. If that is zero the group begins empty. Its terms go on
+// above the given one.
+func Found(
+	store *persistence.GroupStore, id string, term uint64, last Entry, write func(io.Writer) error,
 ) error {
-	if blank, err := IsBlank(fresh); err != nil || !blank {
-		return err
+	if blank, err := IsBlank(store); err != nil || !blank {
+		return cmp.Or(err, ErrNotEmpty)
 	}
-	if own, err := old.Stable.GetUint64(keyTerm()); err == nil {
-		term = max(term, own)
-	}
-	last, err := LastOf(old) // Extend may have added entries of a later term
-	if err != nil {
-		return err
-	}
-	if err := fresh.Stable.SetUint64(keyTerm(), max(term, last.Term, 1)); err != nil {
+	if err := store.Stable.SetUint64(keyTerm(), max(term, last.Term, 1)); err != nil {
 		return fmt.Errorf("storing the term: %w", err)
 	}
 	alone := toRaft(Configuration{Servers: []Server{{ID: id, Voter: true}}})
-	if blank, err := IsBlank(old); err != nil {
-		return err
-	} else if blank {
-		return storeFirst(fresh, alone)
+	if last.Index == 0 {
+		return storeFirst(store, alone)
 	}
-	conf := raft.DefaultConfig()
-	conf.LocalID = raft.ServerID(id)
-	conf.Logger = newHclog(log)
-	_, transport := raft.NewInmemTransport(raft.ServerAddress(id)) // only encodes addresses
-	var unmarked error
-	suspects, err := newSuspects(old.Marks, 0, skipped, func(err error) { unmarked = err })
+	_, transport := raft.NewInmemTransport("") // only encodes addresses
+	sink, err := store.Snapshots.Create(
+		raft.SnapshotVersionMax, last.Index, last.Term, alone, 1, transport)
 	if err != nil {
 		return err
 	}
-	snapshots := &splitSnapshots{SnapshotStore: newestSnapshot{old.Snapshots}, to: fresh.Snapshots}
-	err = raft.RecoverCluster(conf, recovering{fsm, suspects, log, &snapshots.unread},
-		readOnlyLog{old.Log}, old.Stable, snapshots, transport, alone)
-	if err = errors.Join(snapshots.end(err), unmarked); err != nil {
-		return fmt.Errorf("rebuilding the group from this member: %w", err)
+	if err := write(sink); err != nil {
+		return errors.Join(err, sink.Cancel())
 	}
-	return nil
+	return sink.Close()
 }
 
 // LastOf is where the log of a closed member ends, or else its newest snapshot: see Replica.Last.
@@ -104,7 +84,7 @@ func ReadStore(
 		return err
 	}
 	if snapshot.Index > 0 {
-		_, _, file, err := OpenNewest(store)
+		_, file, err := OpenNewest(store)
 		if err != nil {
 			return err
 		}
@@ -147,19 +127,20 @@ func ConfigurationOf(store *persistence.GroupStore) (Configuration, error) {
 }
 
 // Continue gives the log of a member that will never run again the end of another closed member's
-// log, if that is more up to date. ErrCompacted: the other log begins too late.
-func Continue(store, other *persistence.GroupStore) error {
+// log, if that is more up to date. entriesAfter is EntriesAfter of that one. As in Raft, entries
+// that conflict with it are dropped first. ErrCompacted: the other log begins too late.
+func Continue(store *persistence.GroupStore, entriesAfter func(Entry) ([]byte, error)) error {
 	for more := true; more; {
 		last, err := LastOf(store)
 		if err != nil {
 			return err
 		}
-		entries, err := EntriesAfter(other, last)
+		entries, err := entriesAfter(last)
 		switch {
 		case errors.Is(err, ErrNeverCommitted):
-			err = DropLast(store)
+			err = dropLast(store)
 		case err == nil:
-			more, err = Extend(store, entries)
+			more, err = extend(store, entries)
 		}
 		if err != nil {
 			return err
@@ -197,7 +178,7 @@ func termAt(store *persistence.GroupStore, snapshot, log Entry, index uint64) (u
 	return e.Term, err
 }
 
-// EntriesAfter encodes, for Extend, some megabytes of a closed member's log that follow another
+// EntriesAfter encodes, for Continue, some megabytes of a closed member's log that follow another
 // log's last entry; none if the log ends before. It fails if it ends later, and does not have that
 // entry.
 func EntriesAfter(store *persistence.GroupStore, after Entry) ([]byte, error) {
@@ -236,10 +217,10 @@ func EntriesAfter(store *persistence.GroupStore, after Entry) ([]byte, error) {
 	return appendRequest(nil, &req), nil
 }
 
-// Extend appends the result of another member's EntriesAfter to the log of a member that will never
+// extend appends the result of another member's EntriesAfter to the log of a member that will never
 // run again, and reports whether there were any entries. As in Raft, two logs that have one entry
 // in common agree on all before it.
-func Extend(store *persistence.GroupStore, entries []byte) (extended bool, err error) {
+func extend(store *persistence.GroupStore, entries []byte) (extended bool, err error) {
 	req, err := readRequest(bufio.NewReader(bytes.NewReader(entries)))
 	if err != nil || len(req.Entries) == 0 {
 		return false, err
@@ -271,11 +252,11 @@ func emptyLog(log raft.LogStore) error {
 	return log.DeleteRange(first, last)
 }
 
-// ErrCommitted is returned by DropLast when the member's snapshot has the entry, which then stays.
+// ErrCommitted is returned by Continue when an entry that conflicts is in the snapshot.
 var ErrCommitted = errors.New("the last entry is in a snapshot")
 
-// DropLast removes the last entry of a member that will never run again: see ErrNeverCommitted.
-func DropLast(store *persistence.GroupStore) error {
+// dropLast removes the last entry of a member that will never run again: see ErrNeverCommitted.
+func dropLast(store *persistence.GroupStore) error {
 	snapshot, log, err := endsOf(store)
 	if err != nil || log.Index <= snapshot.Index {
 		return cmp.Or(err, ErrCommitted)
@@ -283,149 +264,27 @@ func DropLast(store *persistence.GroupStore) error {
 	return store.Log.DeleteRange(log.Index, log.Index)
 }
 
-// OpenNewest opens the newest snapshot of a closed member, for another one's ReplaceLog. about
-// describes it, and size is that of the file.
-func OpenNewest(
-	store *persistence.GroupStore,
-) (about []byte, size uint64, file io.ReadCloser, err error) {
+// OpenNewest opens the newest snapshot of a closed member. about describes it, for StoreCopy.
+func OpenNewest(store *persistence.GroupStore) (about []byte, file io.ReadCloser, err error) {
 	snapshots, err := store.Snapshots.List()
 	if err != nil || len(snapshots) == 0 {
-		return nil, 0, nil, cmp.Or(err, persistence.ErrNoSnapshot)
+		return nil, nil, cmp.Or(err, persistence.ErrNoSnapshot)
 	}
 	meta, file, err := store.Snapshots.Open(snapshots[0].ID)
 	if err != nil {
-		return nil, 0, nil, err
+		return nil, nil, err
 	}
 	if about, err = json.Marshal(meta); err != nil {
-		return nil, 0, nil, errors.Join(err, file.Close())
+		return nil, nil, errors.Join(err, file.Close())
 	}
-	return about, uint64(meta.Size), file, nil
+	return about, file, nil
 }
 
-// ReplaceLog stores another member's snapshot in place of the log of a member that will never run
-// again. ErrCompacted: the snapshot does not go beyond that log, and nothing was changed.
-func ReplaceLog(store *persistence.GroupStore, about []byte, file io.Reader) error {
+// StoreCopy stores another member's snapshot in a blank store.
+func StoreCopy(store *persistence.GroupStore, about []byte, file io.Reader) error {
 	m, err := decodeAbout(about)
 	if err != nil {
 		return err
 	}
-	if last, err := LastOf(store); err != nil || m.Index <= last.Index {
-		return cmp.Or(err, ErrCompacted)
-	}
-	if err := storeCopy(store.Snapshots, m, file, false); err != nil {
-		return err
-	}
-	return emptyLog(store.Log)
+	return storeCopy(store.Snapshots, m, file, false)
 }
-
-// readOnlyLog keeps the library from truncating the old log.
-type readOnlyLog struct{ raft.LogStore }
-
-func (readOnlyLog) DeleteRange(uint64, uint64) error { return nil }
-
-// splitSnapshots reads snapshots of one store and writes them to another one.
-type splitSnapshots struct {
-	raft.SnapshotStore
-	to     raft.SnapshotStore
-	sink   watchedSink
-	unread error // why the old snapshot could not be opened or loaded
-}
-
-func (m *splitSnapshots) Open(id string) (meta *raft.SnapshotMeta, r io.ReadCloser, _ error) {
-	meta, r, m.unread = m.SnapshotStore.Open(id)
-	return meta, r, m.unread
-}
-
-func (m *splitSnapshots) Create(
-	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport,
-) (raft.SnapshotSink, error) {
-	m.sink.SnapshotSink, m.sink.err = m.to.Create(v, index, term, c, at, t)
-	return &m.sink, m.sink.err
-}
-
-// end cancels an unfinished snapshot, which the library leaves open. It prefers the store's error
-// to the library's, err: the library passes on only the text, which hides a full disk. Of a failed
-// read it passes on nothing.
-func (m *splitSnapshots) end(err error) error {
-	if err = cmp.Or(m.unread, m.sink.err, err); err == nil || m.sink.SnapshotSink == nil {
-		return err
-	}
-	return errors.Join(err, m.sink.Cancel())
-}
-
-// watchedSink remembers its first error.
-type watchedSink struct {
-	raft.SnapshotSink
-	err error
-}
-
-func (s *watchedSink) Write(b []byte) (int, error) {
-	n, err := s.SnapshotSink.Write(b)
-	s.err = cmp.Or(s.err, err)
-	return n, err
-}
-
-func (s *watchedSink) Close() error {
-	s.err = cmp.Or(s.err, s.SnapshotSink.Close())
-	return s.err
-}
-
-// recovering is the state machine as the library wants it for Recover.
-type recovering struct {
-	fsm      StateMachine
-	suspects *suspects
-	log      *slog.Logger
-	unread   *error // gets the error of Restore
-}
-
-var _ raft.FSM = recovering{}
-
-func (r recovering) Apply(l *raft.Log) any {
-	if r.halted() != nil {
-		return errHaltedBefore
-	}
-	e := Entry{l.Index, l.Term}
-	switch r.suspects.decide(e) {
-	case holdEntry:
-		r.log.Error("TAKEOVER GIVES UP AN ENTRY AT WHICH THE PROCESS DIED AGAIN AND AGAIN",
-			"entry", e.Index, "term", e.Term)
-		r.suspects.giveUp(e)
-		return ErrSkipped
-	case skipEntry:
-		return ErrSkipped
-	}
-	r.fsm.Apply(l.Index, l.Term, l.Data)
-	if err := r.halted(); err != nil {
-		r.suspects.halted(e)
-		return err
-	}
-	r.suspects.noteApplied(l.Index)
-	return nil
-}
-
-func (r recovering) halted() error {
-	if h, ok := r.fsm.(Halter); ok {
-		return h.Halted()
-	}
-	return nil
-}
-
-// Snapshot is called after all entries are applied, and before anything is written.
-func (r recovering) Snapshot() (raft.FSMSnapshot, error) {
-	if err := r.halted(); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrHalted, err)
-	}
-	s, err := r.fsm.Snapshot()
-	return recovered{s}, err
-}
-
-func (r recovering) Restore(rc io.ReadCloser) error {
-	defer rc.Close()
-	*r.unread = r.fsm.Restore(rc)
-	return *r.unread
-}
-
-// recovered writes the captured state.
-type recovered struct{ Snapshot }
-
-func (s recovered) Persist(sink raft.SnapshotSink) error { return s.Write(sink) }
