@@ -1,6 +1,7 @@
 package proc
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -9,7 +10,8 @@ import (
 )
 
 // TestDeadlyEntry: an entry at which every process overflows its stack. Started again and again, as
-// by systemd, the nodes agree to skip it, and what was acknowledged before is there.
+// by systemd, the node is held, and tells its clients the way out. After a recovery what was
+// acknowledged before is there.
 func TestDeadlyEntry(t *testing.T) {
 	t.Setenv("REDOUBT_TEST_DEADLY_ENTRY", "deadly")
 	c := cluster(t, 3, 0)
@@ -27,26 +29,39 @@ func TestDeadlyEntry(t *testing.T) {
 	if r := c.Call(node, "SET", key, "1"); r.Outcome == client.Done {
 		t.Fatalf("the node did not die: %v", r.Value)
 	}
-	restarts := 0
-	served := func() bool { return c.Call(node, "SET", "{a}fine", "2").Outcome == client.Done }
-	for end := time.Now().Add(2 * time.Minute); !served(); time.Sleep(pollInterval) {
-		if time.Now().After(end) {
-			t.Fatalf("no service after %d restarts", restarts)
-		}
-		if !c.Running(node) {
-			restarts++
-			if err := c.Launch(node); err != nil {
-				t.Fatal(err)
+	supervised := func(what string, done func() bool) {
+		t.Helper()
+		if !Until(2*time.Minute, func() bool {
+			if !c.Running(node) {
+				if err := c.Launch(node); err != nil {
+					t.Fatal(err)
+				}
 			}
+			return done()
+		}) {
+			t.Fatalf("never: %s", what)
 		}
 	}
+	set := func() error { return c.Call(node, "SET", "{a}fine", "2").Err }
+	supervised("the way out", func() bool {
+		return strings.Contains(fmt.Sprint(set()), "CLUSTER RECOVER")
+	})
+	if got := c.Info(node, "raft_held_entry", "INFO", "everything"); got == "" || got == "0" {
+		t.Errorf("raft_held_entry is %q", got)
+	}
+	var plan client.Reply
+	supervised("a plan", func() bool {
+		plan = c.Call(node, "CLUSTER", "RECOVER", "PREPARE")
+		return plan.Err == nil
+	})
+	id, _, _ := strings.Cut(strings.TrimPrefix(plan.Value.Array()[0].String(), "plan "), ":")
+	if err := c.Call(node, "CLUSTER", "RECOVER", "COMMIT", id).Err; err != nil {
+		t.Fatal(err)
+	}
+	supervised("service", func() bool { return set() == nil })
 	if got := c.Call(node, "EXISTS", key, "{a}fine").Value.String(); got != "1" {
 		t.Errorf("%s of both keys are there", got)
 	}
-	if got := c.Info(node, "cluster_entries_skipped", "CLUSTER", "INFO"); got != "1" {
-		t.Errorf("CLUSTER INFO says that %q entries were skipped", got)
-	}
-	t.Logf("%d restarts", restarts)
 }
 
 // A script or a function writes, and then never ends. Others get BUSY until it is killed. Then no

@@ -28,9 +28,7 @@ func supervised(t *testing.T, c *sim.Cluster, what string, done func() bool) {
 // giveUp has a host give up the entry at which its group is held.
 func giveUp(t *testing.T, c *sim.Cluster, host int) {
 	t.Helper()
-	supervised(t, c, "TAKEOVER", func() bool {
-		return c.Call(host, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
-	})
+	simtest.Recover(t, c, host)
 }
 
 // addMemory lets all processes survive the planted entries, and restarts one host.

@@ -116,7 +116,6 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.ambushes(length)
 	sortSteps(c.Steps)
 	c.losePower()
-	c.dropUndecidable()
 	c.failedSyncs(length)
 	c.lateFailovers(length)
 	c.reopenings(length)
@@ -149,15 +148,6 @@ func (c *chance) zones() {
 	c.drawFrom(streamZones)
 	if c.one(4) {
 		c.Args = append(c.Args, "--availability-zone", sim.ItsZone)
-	}
-}
-
-// dropUndecidable leaves out deadly entries where the power fails as well. If it fails between a
-// death and the next start nobody knows whether the entry was acknowledged, and only an operator
-// can decide: TestDeadlyEntryAndPower plays that.
-func (c *chance) dropUndecidable() {
-	if c.has(KindPower) {
-		c.Steps = slices.DeleteFunc(c.Steps, func(s Step) bool { return s.Kind == KindPlant })
 	}
 }
 

@@ -331,12 +331,12 @@ func (c *chance) disband(at time.Duration) {
 	c.add(at+c.between(0, 100), KindClear, master, nil, 0)
 }
 
-// plant adds deadly entries to one schedule in three: for all hosts, or for some. Half of them are
-// followed by the loss of a disk, before the members have agreed on what to do about the entry.
-// Most of these schedules lose the entries again: see dropUndecidable.
+// plant adds deadly entries to one schedule in eight: for all hosts, or for some. A group whose
+// members are all held serves nothing until the end (addMemory). Half of the entries are followed
+// by the loss of a disk, which may have had the only state from after the entry.
 func (c *chance) plant(length time.Duration) {
 	c.drawFrom(streamDeadly)
-	if !c.one(3) {
+	if !c.one(8) {
 		return
 	}
 	var times []time.Duration
