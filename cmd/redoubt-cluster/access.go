@@ -92,7 +92,14 @@ const dialTimeout = time.Second
 
 // dial connects to a node and makes sure that it answers.
 func (a *access) dial(ctx context.Context, addr string) (*client.Conn, error) {
-	c, err := client.Open(ctx, a.connect, addr, callTimeout)
+	return a.dialWithin(ctx, addr, callTimeout)
+}
+
+// dialWithin is dial with another limit for each command.
+func (a *access) dialWithin(
+	ctx context.Context, addr string, limit time.Duration,
+) (*client.Conn, error) {
+	c, err := client.Open(ctx, a.connect, addr, limit)
 	if err != nil {
 		return nil, err
 	}

@@ -92,6 +92,19 @@ func (a *addresses) Set(text string) error {
 	return nil
 }
 
+// complete checks the addresses, and applies the default.
+func (a *addresses) complete() error {
+	for _, addr := range *a {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			return fmt.Errorf("-addr: %q is not HOST:PORT", addr)
+		}
+	}
+	if len(*a) == 0 {
+		*a = addresses{fmt.Sprintf("127.0.0.1:%d", defaultPort)}
+	}
+	return nil
+}
+
 func (o *importOptions) addSlots(text string) error {
 	if text == "" {
 		return errors.New("no slots are named")
@@ -126,13 +139,8 @@ func parseImport(args []string) (o *importOptions, err error) {
 	case o.replace && o.keep:
 		return nil, errors.New("--replace and --keep exclude each other")
 	}
-	for _, addr := range o.addrs {
-		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return nil, fmt.Errorf("-addr: %q is not HOST:PORT", addr)
-		}
-	}
-	if len(o.addrs) == 0 {
-		o.addrs = addresses{fmt.Sprintf("127.0.0.1:%d", defaultPort)}
+	if err := o.addrs.complete(); err != nil {
+		return nil, err
 	}
 	return o, o.access.complete()
 }

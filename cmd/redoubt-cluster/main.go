@@ -6,7 +6,8 @@
 //	redoubt-cluster down     stop the nodes; their data stay
 //
 // It also makes the cluster larger and smaller, and moves its slots: add, remove, rebalance, drain.
-// And it loads RDB files, or the directories of stopped nodes, into any cluster: import.
+// Two commands work on any cluster: import loads RDB files, or the directories of stopped nodes,
+// and recover goes on without nodes that are lost for good.
 package main
 
 import (
@@ -65,6 +66,8 @@ const usage = `Usage: redoubt-cluster COMMAND [flags]
 
   import FILE...  load the keys of Redis RDB files into any running cluster
   import DIR...   load the keys, functions and users of stopped Redoubt nodes, of any release
+  recover         bring any cluster back that has lost a majority for good: it shows what may be
+                  lost, asks, and goes on without the nodes that do not answer
   --version       show the release and the commit
 
 NODE is a port, HOST:PORT, or the beginning of an id. redoubt-cluster COMMAND -h lists the flags.
@@ -89,8 +92,9 @@ func run(args []string) error {
 		fmt.Println(config.VersionLine("cluster"))
 		return nil
 	}
-	if args[0] == "import" {
-		if err := runImport(args[1:]); !errors.Is(err, flag.ErrHelp) {
+	anyCluster := map[string]func([]string) error{"import": runImport, "recover": runRecover}
+	if do := anyCluster[args[0]]; do != nil {
+		if err := do(args[1:]); !errors.Is(err, flag.ErrHelp) {
 			return err
 		}
 		return nil
@@ -111,7 +115,7 @@ func run(args []string) error {
 	return do(ctx, s)
 }
 
-// commands returns the commands that manage a local cluster: all but import.
+// commands returns the commands that manage a local cluster: all but import and recover.
 func commands() map[string]func(context.Context, *settings) error {
 	return map[string]func(context.Context, *settings) error{
 		"up": up, "down": down, "status": status,

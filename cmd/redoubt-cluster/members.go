@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // member is a node as CLUSTER NODES shows it.
@@ -16,6 +18,8 @@ type member struct {
 	own    bool   // it is one of settings.ports, on this machine
 	master string // the id of its master; "" if the node is a master
 	failed bool
+	myself bool // it has given the list
+	slots  []slotmap.Range
 }
 
 // where names the node in a message.
@@ -33,25 +37,37 @@ func members(s *settings) (all []member, err error) {
 	if err != nil {
 		return nil, err
 	}
-	own := map[string]int{}
+	if all, err = parseMembers(text.String()); err != nil {
+		return nil, err
+	}
 	for i := range s.count() {
-		if id, err := s.call(i, "CLUSTER", "MYID"); err == nil {
-			own[id] = i
+		id, _ := s.call(i, "CLUSTER", "MYID") // a node that is down is not found
+		if j := slices.IndexFunc(all, func(m member) bool { return m.id == id }); j >= 0 {
+			all[j].addr, all[j].port, all[j].own = s.addr(i), s.port(i), true
 		}
 	}
-	for line := range strings.Lines(text.String()) {
+	return all, nil
+}
+
+// parseMembers reads the answer to CLUSTER NODES.
+func parseMembers(text string) (all []member, err error) {
+	for line := range strings.Lines(text) {
 		f := strings.Fields(line)
-		if len(f) < 4 || !strings.Contains(f[1], ":") {
+		if len(f) < 8 {
 			return nil, fmt.Errorf("CLUSTER NODES answers %q", line)
 		}
-		m := member{id: f[0], master: strings.Trim(f[3], "-")}
-		m.failed = slices.Contains(strings.Split(f[2], ","), "fail")
 		address, _, _ := strings.Cut(f[1], "@")
 		colon := strings.LastIndex(address, ":")
+		if colon < 0 {
+			return nil, fmt.Errorf("CLUSTER NODES answers %q", line)
+		}
+		m, flags := member{id: f[0], master: strings.Trim(f[3], "-")}, strings.Split(f[2], ",")
+		m.failed, m.myself = slices.Contains(flags, "fail"), slices.Contains(flags, "myself")
 		m.addr = net.JoinHostPort(address[:colon], address[colon+1:])
 		m.port, _ = strconv.Atoi(address[colon+1:])
-		if i, ok := own[m.id]; ok {
-			m.addr, m.port, m.own = s.addr(i), s.port(i), true
+		for _, word := range f[8:] {
+			slots, _ := slotmap.ParseRanges(word) // a slot that moves stands in brackets
+			m.slots = append(m.slots, slots...)
 		}
 		all = append(all, m)
 	}

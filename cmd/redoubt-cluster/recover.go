@@ -1,0 +1,443 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/tidwall/resp"
+
+	"github.com/redoubtdb/redoubt/resp/client"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// How recover brings a cluster back. The nodes make the plans and check them (metaraft/recovery);
+// this program asks the operator, and loops.
+//
+// The nodes that do not answer at the start are the lost ones. Each round then looks at the others
+// (recover_survey.go), and takes the first of these steps that is due:
+//
+//  1. Without a metadata leader, one plan recovers the whole cluster.
+//  2. Each group that has a surviving member but no master that serves gets a plan of its own.
+//  3. A group with slots and no surviving member is given one, and so comes to step 2.
+//  4. A lost node is forgotten.
+//
+// What is due follows from the cluster's state, so an interrupted command is simply repeated.
+
+const (
+	// quietWait is how long the program waits before it says for what.
+	quietWait = 5 * time.Second
+	// planTimeout bounds PREPARE and COMMIT, which read and write all keys of a group.
+	planTimeout = time.Hour
+	roundPause  = 200 * time.Millisecond
+)
+
+// recovery is one run of the command.
+type recovery struct {
+	addrs    addresses
+	access   access
+	named    []string // by --lost
+	yes      bool
+	metadata bool // a plan for the whole cluster is due, even with a metadata leader
+	wait     time.Duration
+	answers  *bufio.Scanner
+
+	entry     string    // the address of the node whose list of nodes counts
+	lost      []member  // the nodes that did not answer at the start
+	local     *settings // of the cluster, if `up` has made it
+	progress  time.Time // of the last step
+	agreed    bool      // the operator has said yes, and so to forgetting the lost nodes
+	renewed   bool      // a plan for the whole cluster was committed
+	recovered []string  // the nodes whose groups were part of a committed plan
+	backup    []slotmap.Range
+}
+
+// pending is an error that is expected to pass.
+type pending struct{ error }
+
+var errCancelled = errors.New("cancelled")
+
+func parseRecover(args []string) (*recovery, error) {
+	r := &recovery{answers: bufio.NewScanner(os.Stdin)}
+	f := flag.NewFlagSet("recover", flag.ContinueOnError)
+	f.Var(&r.addrs, "addr", "HOST:PORT of a node that runs; several may be given "+
+		"(default 127.0.0.1:7000)")
+	f.Func("lost", "ID,ID,... of all nodes that do not answer", func(text string) error {
+		r.named = append(r.named, strings.Split(text, ",")...)
+		return nil
+	})
+	f.BoolVar(&r.yes, "yes", false, "ask no questions; needs -lost if nodes do not answer")
+	f.BoolVar(&r.metadata, "metadata", false, "recover the whole cluster even if the metadata "+
+		"group has its majority")
+	f.DurationVar(&r.wait, "wait", time.Minute, "how long to wait for the cluster at each step")
+	r.access.flags(f)
+	if err := parseFlags(f, args); err != nil {
+		return nil, err
+	}
+	if f.NArg() > 0 {
+		return nil, fmt.Errorf("recover has no use for %q", f.Arg(0))
+	}
+	return r, errors.Join(r.addrs.complete(), r.access.complete())
+}
+
+// runRecover implements the recover command.
+func runRecover(args []string) error {
+	r, err := parseRecover(args)
+	if err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(),
+		os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends the program at once
+	if err = r.findLost(); err == nil {
+		err = r.run(ctx)
+	}
+	switch {
+	case err == nil:
+		return nil
+	case !r.agreed:
+		return fmt.Errorf("%w; nothing has changed", err)
+	}
+	r.printBackup()
+	return fmt.Errorf("%w; the recovery is not complete: repeat the command to go on", err)
+}
+
+// run takes steps until none is due.
+func (r *recovery) run(ctx context.Context) error {
+	r.progress = time.Now()
+	for told := ""; ctx.Err() == nil; {
+		v, err := r.survey()
+		if err == nil {
+			var done bool
+			if done, err = r.step(ctx, v); done {
+				r.report(v)
+				return nil
+			}
+		}
+		switch waited := time.Since(r.progress); {
+		case err == nil:
+			r.progress = time.Now()
+			continue
+		case !errors.As(err, new(pending)):
+			return err
+		case waited > r.wait:
+			return fmt.Errorf("gave up waiting: %w", err)
+		case waited > quietWait && err.Error() != told:
+			told = err.Error()
+			fmt.Println("Waiting:", told)
+		}
+		time.Sleep(roundPause)
+	}
+	return errCancelled
+}
+
+// step takes the first step that is due, or reports that there is none.
+func (r *recovery) step(ctx context.Context, v *survey) (done bool, err error) {
+	if r.metadata || !v.hasMetaLeader() {
+		return false, r.recoverCluster(ctx, v)
+	}
+	if i := slices.IndexFunc(v.lost, func(m member) bool { return !m.failed }); i >= 0 {
+		return false, pending{fmt.Errorf("the node at %s does not answer this program, but the "+
+			"cluster has not marked it as failed", v.lost[i].addr)}
+	}
+	if err := r.assignSlots(v); err != nil {
+		return false, err
+	}
+	if stopped := v.stoppedGroups(); len(stopped) > 0 {
+		return false, r.recoverGroups(ctx, v, stopped)
+	}
+	if i := slices.IndexFunc(v.lost, func(m member) bool { return len(m.slots) > 0 }); i >= 0 {
+		return false, r.giveMember(ctx, v, v.lost[i])
+	}
+	if len(v.lost) > 0 {
+		return false, r.forget(ctx, v.lost)
+	}
+	return true, nil
+}
+
+// recoverCluster is step 1. Any node that has its data can coordinate.
+func (r *recovery) recoverCluster(ctx context.Context, v *survey) (err error) {
+	if r.renewed {
+		return pending{errors.New("the recovered cluster has no metadata leader yet")}
+	}
+	r.cancelPlans(v.alive) // of a command that was killed
+	for _, n := range v.alive {
+		err = r.carryOut(ctx, []survivor{n}, v.lost)
+		if err == nil || !strings.Contains(err.Error(), "send the command to another") {
+			break
+		}
+	}
+	if r.renewed {
+		r.metadata, r.recovered = false, idsOf(v.members)
+	}
+	return err
+}
+
+// recoverGroups is step 2.
+func (r *recovery) recoverGroups(ctx context.Context, v *survey, stopped []group) error {
+	var origins []survivor
+	for _, g := range stopped {
+		origin := g.best()
+		if g.isCatchingUp() || slices.Contains(r.recovered, origin.id) && g.heldEntry() == 0 {
+			return pending{fmt.Errorf("the group of the node at %s has no master that serves",
+				origin.addr)}
+		}
+		origins = append(origins, origin)
+	}
+	for _, g := range stopped {
+		r.cancelPlans(g) // of a command that was killed
+	}
+	return r.carryOut(ctx, origins, v.lost)
+}
+
+// carryOut has each origin prepare a plan, shows the plans, asks once, and commits them. Whatever
+// is not committed is cancelled.
+func (r *recovery) carryOut(ctx context.Context, origins []survivor, lost []member) (err error) {
+	defer func() {
+		if err != nil {
+			r.cancelPlans(origins)
+		}
+	}()
+	defer context.AfterFunc(ctx, func() { r.cancelPlans(origins) })() // ends a long PREPARE
+	prepare := []string{"CLUSTER", "RECOVER", "PREPARE"}
+	if r.metadata {
+		prepare = append(prepare, "METADATA")
+	}
+	if len(lost) > 0 {
+		prepare = slices.Concat(prepare, []string{"LOST"}, idsOf(lost))
+	}
+	plans := make([]plan, len(origins))
+	for i, n := range origins {
+		reply, err := r.call(n.addr, prepare...)
+		if ctx.Err() != nil {
+			return errCancelled
+		}
+		if err != nil {
+			return err
+		}
+		for _, line := range reply.Array() {
+			plans[i] = append(plans[i], line.String())
+		}
+	}
+	for _, p := range plans {
+		fmt.Printf("\n%s\n", strings.Join(p, "\n  "))
+	}
+	question := "Carry this out?"
+	if len(lost) > 0 {
+		question = "Carry this out, and forget the nodes that do not answer?"
+	}
+	if err := r.confirm(ctx, question); err != nil {
+		return err
+	}
+	for i, p := range plans {
+		if _, err := r.call(origins[i].addr, "CLUSTER", "RECOVER", "COMMIT", p.id()); err != nil {
+			return err
+		}
+		r.renewed, r.recovered = r.renewed || p.isForCluster(), append(r.recovered, origins[i].id)
+		r.backup = slotmap.InOrder(append(r.backup, p.needBackup()...))
+		fmt.Printf("\nCommitted plan %s\n", p.id())
+	}
+	return nil
+}
+
+// cancelPlans cancels what these nodes have prepared. Most have nothing, and answer with an error.
+// One that does not get the command keeps its plan until the next run, or its own restart.
+func (r *recovery) cancelPlans(nodes []survivor) {
+	for _, n := range nodes {
+		_, _ = r.call(n.addr, "CLUSTER", "RECOVER", "CANCEL")
+	}
+}
+
+// plan is the lines with which PREPARE answers. The first is "plan ID: ...", and those about slots
+// are "RANGES: ..." or "slots RANGES: ...".
+type plan []string
+
+func (p plan) id() string {
+	head, _, _ := strings.Cut(strings.Join(p, "\n"), ":")
+	return strings.TrimPrefix(head, "plan ")
+}
+
+func (p plan) isForCluster() bool { return len(p) > 1 && strings.HasPrefix(p[1], "metadata:") }
+
+// needBackup returns the slots of the lines that speak of a backup.
+func (p plan) needBackup() (all []slotmap.Range) {
+	for _, line := range p {
+		head, fate, _ := strings.Cut(strings.TrimPrefix(line, "slots "), ": ")
+		if slots, err := slotmap.ParseRanges(head); err == nil && strings.Contains(fate, "backup") {
+			all = append(all, slots...)
+		}
+	}
+	return all
+}
+
+// giveMember is step 3. Where no node is spare, a plan for the whole cluster can still give up the
+// group, and leave its slots to assignSlots.
+func (r *recovery) giveMember(ctx context.Context, v *survey, master member) error {
+	n, ok := v.spare()
+	slots := slotmap.FormatRanges(master.slots)
+	switch {
+	case len(v.groupOf(master.id)) > 0:
+		return pending{fmt.Errorf("the map does not show the new master of slots %s yet", slots)}
+	case !ok && !r.renewed:
+		r.metadata = true
+		return nil
+	case !ok:
+		return fmt.Errorf("no member is left of the group with slots %s, and no node is spare: "+
+			"start a new node, and let it MEET the cluster", slots)
+	}
+	role := "an empty master"
+	if n.master != "" {
+		role = "a replica of another master"
+	}
+	fmt.Printf("\nNo member is left of the group with slots %s.\nThe node at %s, now %s, can take "+
+		"their place. A plan follows once it has.\n", slots, n.addr, role)
+	if err := r.confirm(ctx, "Move that node?"); err != nil {
+		return err
+	}
+	if _, err := r.call(n.addr, "CLUSTER", "REPLICATE", master.id); err != nil {
+		return err
+	}
+	r.recovered = slices.DeleteFunc(r.recovered, func(id string) bool { return id == n.id })
+	ctx, cancel := context.WithTimeout(ctx, r.wait)
+	defer cancel()
+	return poll(ctx, func() error { // or else the next round would move another node
+		if v, err := r.survey(); err != nil || len(v.groupOf(master.id)) > 0 {
+			return err
+		}
+		return fmt.Errorf("the node at %s has not moved", n.addr)
+	})
+}
+
+// assignSlots gives the slots that a plan has left without an owner to the master with the fewest.
+// Until then the whole cluster may refuse commands.
+func (r *recovery) assignSlots(v *survey) error {
+	slots := slices.DeleteFunc(v.unassigned(), func(s uint16) bool {
+		return !slotmap.Contains(r.backup, s)
+	})
+	if len(slots) == 0 {
+		return nil
+	}
+	master, words := v.smallestMaster(), []string{"CLUSTER", "ADDSLOTSRANGE"}
+	for _, part := range slotmap.RangesOf(slots) {
+		words = append(words, strconv.Itoa(int(part.Start)), strconv.Itoa(int(part.End)))
+	}
+	if _, err := r.call(master.addr, words...); err != nil {
+		return pending{err}
+	}
+	return pending{fmt.Errorf("the master at %s gets the slots without an owner", master.addr)}
+}
+
+// forget is step 4. An interrupt waits until it is over, so that the same --lost can be repeated.
+func (r *recovery) forget(ctx context.Context, lost []member) error {
+	if !r.agreed {
+		fmt.Println("\nThere is nothing to recover: all groups have their majority. " +
+			"The nodes above can still be started again.")
+		if err := r.confirm(ctx, "Forget them for good?"); err != nil {
+			return err
+		}
+	}
+	if err := r.dropLocal(lost); err != nil {
+		return err
+	}
+	for _, m := range lost {
+		if _, err := r.call(r.entry, "CLUSTER", "FORGET", m.id); err != nil {
+			return pending{err}
+		}
+		fmt.Printf("Forgot the node at %s\n", m.addr)
+	}
+	return nil
+}
+
+// confirm returns errCancelled unless the operator answers yes.
+func (r *recovery) confirm(ctx context.Context, question string) error {
+	answer := make(chan string, 1)
+	if r.yes {
+		answer <- "yes"
+	} else {
+		fmt.Printf("\n%s Type yes: ", question)
+		go func() { // after an interrupt it ends with the program
+			r.answers.Scan()
+			answer <- strings.TrimSpace(r.answers.Text())
+		}()
+	}
+	select {
+	case word := <-answer:
+		if strings.EqualFold(word, "yes") && ctx.Err() == nil {
+			r.agreed, r.progress = true, time.Now()
+			return nil
+		}
+	case <-ctx.Done():
+	}
+	fmt.Println()
+	return errCancelled
+}
+
+// call runs one command, which may take long. A refusal is pending if it invites another try, or if
+// the group has elected a master since the survey.
+func (r *recovery) call(addr string, words ...string) (resp.Value, error) {
+	c, err := r.access.dial(context.Background(), addr)
+	if err != nil {
+		return resp.Value{}, err
+	}
+	defer c.Close()
+	reply := c.Send(client.AppendCommand(nil, words...), planTimeout)
+	if reply.Err == nil {
+		reply = c.Receive()
+	}
+	if reply.Err == nil {
+		return reply.Value, nil
+	}
+	err = fmt.Errorf("%s on %s: %w", strings.Join(words[:2], " "), addr, reply.Err)
+	for _, passes := range []string{"try again", "TRYAGAIN", "needs no recovery"} {
+		if strings.Contains(err.Error(), passes) {
+			return resp.Value{}, pending{err}
+		}
+	}
+	return resp.Value{}, err
+}
+
+// report says what is left for the operator.
+func (r *recovery) report(v *survey) {
+	if r.agreed {
+		fmt.Println("\nEach group has a master.")
+	} else {
+		fmt.Println("There is nothing to recover: all nodes answer, and each group has a master.")
+	}
+	if slots := v.unassigned(); len(slots) > 0 {
+		fmt.Printf("Slots %s have no owner: send a master CLUSTER ADDSLOTSRANGE.\n",
+			slotmap.FormatRanges(slotmap.RangesOf(slots)))
+	}
+	if !r.agreed {
+		return
+	}
+	if r.printBackup(); len(r.backup) == 0 && len(r.recovered) > 0 {
+		fmt.Println("No slots need a backup.")
+	}
+	for _, n := range v.alive {
+		if len(n.slots) > 0 && len(v.groupOf(n.id)) == 1 {
+			fmt.Printf("The master at %s has no replica. Let a new node MEET it, and send that one\n"+
+				"  CLUSTER REPLICATE %s\n", n.addr, n.id)
+		}
+	}
+}
+
+// printBackup names the slots whose keys the committed plans have given up.
+func (r *recovery) printBackup() {
+	if len(r.backup) == 0 {
+		return
+	}
+	slots := slotmap.FormatRanges(r.backup)
+	fmt.Printf("Slots %s need a backup. Give all its files, and the flags for password and TLS:\n"+
+		"  redoubt-cluster import FILE... --keep --slots %s --addr %s\n",
+		slots, slots, r.entry)
+}
