@@ -156,6 +156,7 @@ func (gs *groups) reconcileLoop() {
 		}
 		gs.reportDiskFull(&space)
 		gs.checkLinks()
+		gs.removeLeftovers()
 		gs.measureSetAside()
 		select {
 		case <-gs.ctx.Done():

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"maps"
+	"slices"
 
 	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
@@ -126,10 +127,33 @@ func (gs *groups) removeStrayStores() {
 			return
 		}
 		gs.log.Info("removing the metadata of a former cluster", "store", name)
-		if err := gs.identity.RemoveStore(name, identity.Proof{Joined: gs.topology.Map()}); err != nil {
+		proof := identity.Proof{Joined: gs.topology.Map()}
+		if err := gs.identity.RemoveStore(name, proof); err != nil {
 			gs.log.Warn("removing a stray store", "store", name, "error", err)
 		}
 	}
+}
+
+// removeLeftovers sets aside the stores of groups that had ended when this node started. It first
+// makes sure of its map: an old one also lacks later groups, whose members must keep their votes.
+func (gs *groups) removeLeftovers() {
+	gs.mu.lock()
+	none := len(gs.absent) == 0
+	gs.mu.unlock()
+	if none || gs.topology.MetaLeader() == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(gs.ctx, gs.contactTimeout())
+	defer cancel()
+	m, err := gs.topology.currentMap(ctx)
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	if err != nil || gs.closing || m.ClusterID != gs.identity.Record().Cluster {
+		return
+	}
+	gs.absent = slices.DeleteFunc(gs.absent, func(s memberKey) bool {
+		return gs.topology.Map().Group(s.group) == nil && gs.removeStore(s, identity.Proof{}) == nil
+	})
 }
 
 // setAsideSize is how much the directory set-aside holds.

@@ -2,11 +2,14 @@ package membership
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
@@ -64,12 +67,32 @@ func TestResetNodeKeepsTheLastCopy(t *testing.T) {
 		c.Net.Delay(c.Name(s.Replica), c.Name(s.Master), 100*time.Millisecond)
 		answer := make(chan error, 1)
 		go func() { answer <- c.Call(s.Replica, "CLUSTER", "RESET").Err }()
-		simtest.Await(t, "the removal", func() bool { return c.Node(leader).Map().GroupOf(id) == nil })
+		simtest.Await(t, "the removal", func() bool {
+			return c.Node(leader).Map().GroupOf(id) == nil
+		})
 		simtest.LoseNow(c, s.Master)
 		if err := <-answer; err != nil {
 			t.Fatal(err)
 		}
 		setsAside(t, c, s.Replica, "the last copy")
+	})
+}
+
+// A node starts with the store of a group that its map lacks, as after a crash during the removal.
+func TestLeftoverStoreIsSetAside(t *testing.T) {
+	simtest.Simulate(t, 3, 1, func(t *testing.T, c *sim.Cluster) {
+		c.Kill(1)
+		c.Hosts[1].Disk.Reopen()
+		store, err := c.Hosts[1].Disk.OpenGroup("group-ended", persistence.GroupOptions{})
+		if err == nil {
+			entry := &raft.Log{Index: 1, Term: 1, Data: []byte("the last copy")}
+			err = errors.Join(store.Log.StoreLog(entry), store.Close())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		simtest.Restart(t, c, 1)
+		setsAside(t, c, 1, "the last copy")
 	})
 }
 
