@@ -21,6 +21,9 @@ import (
 const (
 	// methodPing takes a group's id. The answer is a pong, in JSON.
 	methodPing = "recovery.ping"
+	// methodStored is how the TAKEOVER of release 0.2.0 asks a node that tells it no end of a log
+	// whether it has a store. Without a "yes" it would go ahead, and drop the writes in that store.
+	methodStored = "node.stored"
 	// silenceTimeout is how long a node may take to answer before it counts as silent. The call may
 	// need a new connection: four round trips, and a second more if the first packet is lost.
 	silenceTimeout = 3 * time.Second
@@ -51,6 +54,11 @@ func (r *Group) Handle(b *bus.Bus) {
 		g := r.dep.Member()
 		serves := g != nil && g.ID() == slotmap.GroupID(id) && g.Leading() && g.Held() == 0
 		return json.Marshal(pong{Knows: r.dep.Newest, Serves: serves})
+	})
+	b.Handle(methodStored, func(_ context.Context, from bus.Identity, _ []byte) ([]byte, error) {
+		r.dep.Logger.Warn("a node of release 0.2.0 asks for this node's log", "peer", from.Node,
+			"hint", "if it refuses TAKEOVER or FORGET, upgrade it, and repeat the command")
+		return []byte("yes"), nil
 	})
 }
 
