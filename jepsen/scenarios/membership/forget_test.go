@@ -170,7 +170,7 @@ func TestForgetSaysWhatToDo(t *testing.T) {
 		c.Kill(0, 3)
 		time.Sleep(5 * time.Second) // both are marked as failed
 		simtest.Refused(t, c, 1, "has no leader", "CLUSTER", "FORGET", master)
-		simtest.Refused(t, c, 1, "FAILOVER TAKEOVER", "CLUSTER", "FORGET", replica)
+		simtest.Refused(t, c, 1, "CLUSTER RECOVER", "CLUSTER", "FORGET", replica)
 		c.Kill(2, 4, 5)
 		time.Sleep(5 * time.Second) // the one that is left knows no metadata leader any more
 		simtest.Refused(t, c, 1, "start the nodes that are down", "ACL", "SETUSER", "a")

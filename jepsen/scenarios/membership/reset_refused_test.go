@@ -85,7 +85,7 @@ func TestRefusedResetKeepsTheKeys(t *testing.T) {
 // A group has lost its master and its witness, and the replica, which has the only copy of the
 // keys, is told to replicate another master. That is refused as soon as the cluster knows that the
 // others are dead. If it was told before, it still keeps its copy, also if somebody resets or
-// forgets it. TAKEOVER tells it the way back to the group, and works there.
+// forgets it. It can go back to the group, and take it over.
 func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
@@ -115,8 +115,6 @@ func TestReplicaOfTheDeadKeepsTheKeys(t *testing.T) {
 					t.Error("it is forgotten")
 				}
 				time.Sleep(5 * time.Second) // whoever wanted to remove its copy has had the time
-				simtest.Refused(t, c, replica, "REPLICATE "+string(group.Leader), "CLUSTER",
-					"FAILOVER", "TAKEOVER")
 				simtest.Do(t, c, replica, "CLUSTER", "REPLICATE", string(group.Leader))
 			}
 			simtest.TakeOver(t, c, replica)
