@@ -63,8 +63,12 @@ func (p Plan) String() string { return strings.Join(p.Lines, "\n") }
 
 // Loses returns the slots for which the plan does not use all that the survivors have.
 func (p Plan) Loses() (slots []slotmap.Range) {
-	if p.Says("left out") || p.Says("given up") {
-		return []slotmap.Range{{End: SlotCount - 1}}
+	for _, line := range p.Lines {
+		if strings.Contains(line, "is left out") || strings.Contains(line, "is given up") {
+			head, _, _ := strings.Cut(line, ":")
+			ranges, _ := slotmap.ParseRanges(head) // an error: the group has no slots
+			slots = append(slots, ranges...)
+		}
 	}
-	return nil
+	return slots
 }

@@ -15,7 +15,7 @@ import (
 // and whether the recovery has taken effect although its answer has not arrived.
 
 const (
-	// refusalPause is how long the operator waits after a refusal.
+	// refusalPause is how long the operator waits after a refusal, and reads a plan.
 	refusalPause = 300 * time.Millisecond
 	// patience is how long the operator tries to recover a data group. After that the victims come
 	// back instead. For the whole cluster the operator never gives up.
@@ -38,6 +38,9 @@ type commands struct {
 
 // operate sends the next command, or takes its answer.
 func (n *Nemesis) operate(in *incident) {
+	if in.plan != nil && in.group != nil {
+		n.checkSealed(in.group.ID, in.plan.ID)
+	}
 	switch {
 	case in.answer != nil:
 		select {
@@ -58,6 +61,19 @@ func (n *Nemesis) operate(in *incident) {
 		}
 	default:
 		n.attempt(in)
+	}
+}
+
+// checkSealed complains of a survivor whose log is in a plan, and that runs its member while the
+// plan is open. That log could grow, and the seed would lack the rest.
+func (n *Nemesis) checkSealed(id slotmap.GroupID, plan string) {
+	for _, h := range n.c.Running() {
+		runs := n.runsMember(h, id) // before the map is read, which may cancel the plan meanwhile
+		self, g := n.c.Node(h).Self(), n.c.Node(h).Map().Group(id)
+		if runs && g.SealedFor(plan) && !slices.Contains(g.Recovery.Lost, self) &&
+			(slices.Contains(g.Members, self) || g.Witness == self) {
+			n.complain("host %d has answered for plan %s, and its member runs", h, plan)
+		}
 	}
 }
 
@@ -95,24 +111,16 @@ func (n *Nemesis) send(in *incident, name string, command func() error, then fun
 
 // attempt sends TAKEOVER or PREPARE.
 func (n *Nemesis) attempt(in *incident) {
-	if in.back { // a victim runs
-		if in.group != nil {
-			in.stopped = true
-			return
-		}
-		in.back = false
-		if len(in.victims) > 0 {
-			n.kill(in.victims[:1])
-			delete(n.ids, in.victims[0])
-		}
-	}
+	n.loseAgain(in)
 	h := n.contact(in)
 	if h < 0 {
 		return
 	}
 	in.host = h
-	n.setTrap(in)
 	m := n.c.Node(h).Map()
+	if !n.setTrap(in, m) {
+		return
+	}
 	if in.takeover && in.refusal != nil && n.c.Node(h).MetaLeader() != "" &&
 		strings.Contains(in.refusal.Error(), "RECOVER") {
 		in.takeover = false
@@ -136,6 +144,16 @@ func (n *Nemesis) attempt(in *incident) {
 		}
 		return err
 	}, func() { n.read(in, plan, lost) })
+}
+
+// loseAgain kills the victim that has come back too early.
+func (n *Nemesis) loseAgain(in *incident) {
+	if in.back && len(in.victims) > 0 {
+		n.note("host %d is lost again", in.victims[0])
+		n.kill(in.victims[:1])
+		delete(n.ids, in.victims[0])
+	}
+	in.back = false
 }
 
 // contact returns the host that gets the commands, -1 if none can now.
@@ -172,7 +190,7 @@ func (n *Nemesis) lostNodes(in *incident, m *slotmap.Map) (lost []slotmap.NodeID
 // read takes a plan, and lets a victim come back if that is the step's mishap.
 func (n *Nemesis) read(in *incident, plan sim.Plan, lost []slotmap.NodeID) {
 	n.note("host %d has made %s", plan.Host, strings.Join(plan.Lines, " | "))
-	in.plan = &plan
+	in.plan, in.next = &plan, time.Now().Add(refusalPause)
 	if in.group == nil {
 		for _, id := range lost {
 			n.named[id] = true
@@ -199,6 +217,9 @@ func (n *Nemesis) decide(in *incident) {
 		n.send(in, "CANCEL", func() error { return n.c.Cancel(plan) }, func() {})
 		return
 	}
+	if in.step.D%2 == 0 {
+		n.loseAgain(in)
+	}
 	if slots := plan.Loses(); slots != nil {
 		in.excuses = append(in.excuses, n.c.Losses.Excuse(slots...))
 	}
@@ -212,14 +233,23 @@ type trap struct {
 	left   atomic.Int64 // writes until it strikes
 }
 
-// setTrap sets the trap of an incident's step, if it has one.
-func (n *Nemesis) setTrap(in *incident) {
-	if in.mishap == byKill || in.mishap == byCut || in.mishap == byFullDisk {
-		t := &trap{mishap: in.mishap}
-		t.left.Store(int64(in.step.D))
-		n.trap.Store(t)
-		in.mishap = ""
+// setTrap sets the trap of an incident's step, if it has one. It reports false if that has to wait:
+// while the victims are being marked as failed, the trap would strike before the recovery.
+func (n *Nemesis) setTrap(in *incident, m *slotmap.Map) bool {
+	if in.mishap != byKill && in.mishap != byCut && in.mishap != byFullDisk {
+		return true
 	}
+	if in.group != nil && slices.ContainsFunc(in.victims, func(v int) bool {
+		listed := m.Node(n.c.ID(v))
+		return listed != nil && !listed.Failed
+	}) {
+		return false
+	}
+	t := &trap{mishap: in.mishap}
+	t.left.Store(int64(in.step.D))
+	n.trap.Store(t)
+	in.mishap = ""
+	return true
 }
 
 // setFault lets a host's disk call the trap, and then a fault unless that is nil.
@@ -235,7 +265,7 @@ func (n *Nemesis) setFault(h int, fault func(what, name string) error) {
 // spring is called by a node before a write.
 func (n *Nemesis) spring(h int, what, name string) error {
 	t := n.trap.Load()
-	if t == nil || what == "log" || what == "stable" ||
+	if t == nil || what == "log" || what == "stable" || name == "stamps" ||
 		t.mishap == byFullDisk && what == "config" || t.left.Add(-1) != 0 {
 		return nil
 	}

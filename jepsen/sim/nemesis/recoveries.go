@@ -26,7 +26,7 @@ import (
 const (
 	byFullDisk = "full"   // like byKill and byCut it strikes a survivor at one of its durable steps
 	byCancel   = "cancel" // the operator cancels the plan, and makes another one
-	byReturn   = "return" // a victim starts between PREPARE and COMMIT
+	byReturn   = "return" // a victim starts after PREPARE, and may die again before COMMIT
 	byHaste    = "haste"  // the victims die whatever the others have
 	byNobody   = "nobody" // there are no victims: PREPARE METADATA on a cluster that has a leader
 )
@@ -286,15 +286,14 @@ func (n *Nemesis) release(h int) {
 }
 
 // knowsOutcome reports whether a victim has a map that tells how the recovery of its data group has
-// ended. It has ended when a survivor with the newest map runs a member of the group again.
+// ended. No COMMIT is sent any more, so the first map in which the group is not sealed does.
 func (n *Nemesis) knowsOutcome(in *incident, victim int) bool {
-	newest := n.c.NewestMap(in.cluster)
-	if in.decided == 0 && newest != nil && (newest.Group(in.group.ID) == nil ||
-		slices.ContainsFunc(n.Hosts(), func(h int) bool {
-			return n.atHome(h) && n.c.Node(h).Map().Version == newest.Version &&
-				n.runsMember(h, in.group.ID)
-		})) {
-		in.decided = newest.Version
+	// The host that has the newest map may be down.
+	if newest := n.c.NewestMap(in.cluster); in.decided == 0 && newest != nil &&
+		n.leaderOf(in.cluster, true, "") != nil {
+		if g := newest.Group(in.group.ID); g == nil || g.Recovery == nil {
+			in.decided = newest.Version
+		}
 	}
 	up := n.c.Node(victim)
 	return in.decided > 0 && up != nil &&
@@ -304,7 +303,7 @@ func (n *Nemesis) knowsOutcome(in *incident, victim int) bool {
 // runsMember reports whether a running host has an open member of a group, or is its open witness.
 func (n *Nemesis) runsMember(h int, id slotmap.GroupID) bool {
 	return slices.ContainsFunc(n.c.Node(h).Groups(), func(g cluster.GroupStatus) bool {
-		return g.ID == id
+		return g.ID == id && g.State != "sealed"
 	})
 }
 
