@@ -7,6 +7,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 )
 
 // A node's config file is put back from when it was alone. With it the node would be a cluster of
@@ -27,6 +28,37 @@ func TestOldConfigFileFromBeforeAJoin(t *testing.T) {
 		simtest.Return(t, c, joiner)
 		simtest.Sees(t, c, 0, "after", 0, joiner)
 	})
+}
+
+// A survivor's config file is put back from before its member was sealed, or from before the sealed
+// store was set aside. By that map it would run the member again, beside the successor.
+func TestOldConfigFileFromBeforeASeal(t *testing.T) {
+	ofData := func(g cluster.GroupStatus) bool { return g.Kind != cluster.GroupMeta }
+	for _, committed := range []bool{false, true} {
+		simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
+			s := simtest.ShardWithoutMetaLeader(t, c)
+			check := simtest.Watch(t, c)
+			simtest.Do(t, c, s.Replica, "CLUSTER", "SAVECONFIG")
+			putBack := simtest.BackUpConfig(t, c, s.Replica)
+			simtest.Lose(t, c, s.Master, s.Witness)
+			if plan := simtest.Prepare(t, c, s.Replica, s.Master, s.Witness); committed {
+				simtest.Commit(t, c, plan)
+			}
+			c.Kill(s.Replica)
+			putBack()
+			simtest.LoseAppliedVersion(t, c, s.Replica)
+			c.Isolate(s.Replica)
+			simtest.Restart(t, c, s.Replica)
+			if sim.Until(10*time.Second, func() bool {
+				return slices.ContainsFunc(c.Node(s.Replica).Groups(), ofData)
+			}) {
+				t.Errorf("committed %t: a member runs under the old map", committed)
+			}
+			c.Net.HealAll()
+			simtest.Return(t, c, s.Master, s.Witness) // another group may need both of them
+			check()
+		})
+	}
 }
 
 // An old config file has a password that was revoked since. Whoever logged in with it at the start
