@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -66,10 +68,28 @@ func (i *Identity) IsOld(m *slotmap.Map) bool {
 // The file may be ahead of the directory: it is written first when the node changes clusters.
 func checkCluster(s FileReader, r *Record, disk *diskIdentity) error {
 	cluster := disk.Map.Cluster
-	if cluster == "" || cluster == r.Cluster || slices.Contains(r.EndedClusters, cluster) {
+	former := cluster != "" && cluster != r.Cluster && !slices.Contains(r.EndedClusters, cluster)
+	if !former && !isBeforeRebuild(r, disk) {
 		return nil
 	}
-	return fmt.Errorf("the cluster config file is an old copy, of cluster %s, and the data "+
-		"directory %s is of cluster %s: put back the newest file. %s",
-		r.Cluster, DataPath(s), cluster, withoutConfig(disk))
+	return fmt.Errorf("the cluster config file is an old copy, from before the node with the data "+
+		"in %s joined its cluster or was recovered: put back the newest file. %s",
+		DataPath(s), withoutConfig(disk))
+}
+
+// isBeforeRebuild reports whether release 0.2.0 has rebuilt the metadata group since r was saved.
+// It kept the cluster's id, and appended the group's number to that in the name of the new store.
+func isBeforeRebuild(r *Record, disk *diskIdentity) bool {
+	var groups []uint64
+	for _, name := range disk.Stores {
+		if suffix, ok := strings.CutPrefix(name, "meta-"+r.Cluster); ok {
+			group, _ := strconv.ParseUint(strings.TrimPrefix(suffix, "."), 10, 64) // 0 without one
+			groups = append(groups, group)
+		}
+	}
+	if len(groups) == 0 || slices.Min(groups) == 0 {
+		return false
+	}
+	m, err := slotmap.Decode(r.Map)
+	return err != nil || m.MetaGroup() < slices.Min(groups)
 }

@@ -60,6 +60,20 @@ func TestConfigFileOfAFormerCluster(t *testing.T) {
 	}
 }
 
+func TestConfigFileFromBeforeARebuild(t *testing.T) {
+	s := memstore.New()
+	r := load(t, s)
+	clustered(t, s, r, true)
+	own := "meta-" + r.Cluster
+	interrupted, done := []string{own, own + ".7"}, []string{own + ".7"}
+	if err := checkCluster(s, r, &diskIdentity{Stores: interrupted}); err != nil {
+		t.Errorf("after an interrupted rebuild: %v", err)
+	}
+	if checkCluster(s, r, &diskIdentity{Stores: done}) == nil {
+		t.Error("the former metadata group would begin again, empty")
+	}
+}
+
 // Release 0.2.0 skips the noted map, and checks the sum of the rest.
 func TestNotedMapHasItsOwnChecksum(t *testing.T) {
 	s := memstore.New()
