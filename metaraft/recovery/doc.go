@@ -26,8 +26,8 @@
 // the highest last term and index, committed or not. If that store has no keys, as a witness's may
 // not, the origin begins with one that has, and continues it from their last common entry. If none
 // fits it takes the next best log. It copies into a scratch store, so no sealed log is changed. It
-// applies that copy, without an entry at which a member is held, and shuts the slots that have left
-// the group.
+// applies that copy, and shuts the slots that have left the group. It gives up an entry at which a
+// member is held, unless it has itself got past that entry.
 //
 // # One data group
 //

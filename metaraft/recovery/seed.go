@@ -144,29 +144,34 @@ func (seed *Seed) load(
 	return err
 }
 
-// apply loads the scratch store, without the entries that the group has skipped, or at which one of
-// its members is held. It returns a line for each of the latter.
+// apply loads the scratch store, without the entries that the group has skipped. It gives up one at
+// which a member is held, unless this node has got past it, and returns a line for each of those.
 func (seed *Seed) apply(
 	ctx context.Context, scratch *persistence.GroupStore, g *slotmap.Group, peers []*sealedLog,
 ) (givenUp []string, err error) {
+	self := seed.seeds.dep.Identity.Record().Node
 	skipped := shardgroup.SkippedEntries(g, peers[0].Store.Generation)
-	var held []replica.Entry
-	var applied uint64
 	for _, l := range peers {
-		skipped, held = append(skipped, l.Skipped...), append(held, l.Held)
-		applied = max(applied, l.Applied)
+		skipped = append(skipped, l.Skipped...)
 	}
 	leftOut := func(e replica.Entry) bool {
 		if slices.Contains(skipped, e) {
 			return true
 		}
-		if !slices.Contains(held, e) {
+		if !slices.ContainsFunc(peers, func(l *sealedLog) bool { return l.Held == e }) {
 			return false
 		}
-		line := fmt.Sprintf("entry %d, at which processes die, is given up", e.Index)
-		if applied >= e.Index {
-			line, seed.Lossy = line+", although a member has applied it", true
+		line, applied := fmt.Sprintf("entry %d, at which processes die, is given up", e.Index), false
+		for _, l := range peers {
+			if l.Store.Witness || l.Applied < e.Index {
+				continue
+			}
+			if l.node.ID == self && l.Held != e {
+				return false
+			}
+			line, applied = line+fmt.Sprintf("; node %s has applied it", l.node.ID), true
 		}
+		seed.Lossy = seed.Lossy || applied
 		givenUp = append(givenUp, line)
 		return true
 	}

@@ -51,7 +51,7 @@ func TestTakeoverOfAMemberThatIsHeldEarlier(t *testing.T) {
 		const master, replica = 0, 3
 		holdBoth(t, c, master, replica)
 		time.Sleep(5 * time.Second) // their logs are alike
-		simtest.Refused(t, c, replica, "has applied the entry", "CLUSTER", "FAILOVER", "TAKEOVER")
+		simtest.Refused(t, c, replica, "has applied it", "CLUSTER", "FAILOVER", "TAKEOVER")
 		supervised(t, c, "TAKEOVER", func() bool {
 			return c.Call(master, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
 		})
