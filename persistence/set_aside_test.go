@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 )
 
@@ -74,5 +75,37 @@ func TestSetAsideBesideARunningNode(t *testing.T) {
 			t.Errorf("%s is group %s, and ends at %d, %v", path, names[0], last, err)
 		}
 		check(t, errors.Join(c.Close(), s.Close()))
+	}
+}
+
+// A renamed group has its entries under the new name, also after a restart. It replaces no other.
+func TestRenameGroup(t *testing.T) {
+	for _, b := range backends() {
+		t.Run(b.name, func(t *testing.T) {
+			reopen := b.open(t)
+			s := reopen()
+			for _, name := range []string{"taken", "old"} {
+				g, err := s.OpenGroup(name, GroupOptions{})
+				check(t, err)
+				check(t, g.Log.StoreLog(entry(1, 1, name)))
+				if err := s.RenameGroup(name, "new"); !errors.Is(err, ErrGroupOpen) {
+					t.Errorf("renamed while open: %v", err)
+				}
+				check(t, g.Close())
+			}
+			if s.RenameGroup("old", "taken") == nil || s.RenameGroup("never", "new") == nil {
+				t.Error("a group is replaced, or made from nothing")
+			}
+			check(t, s.RenameGroup("old", "new"))
+			check(t, s.Close())
+			s = reopen()
+			if names, err := s.GroupNames(); !slices.Equal(names, []string{"new", "taken"}) {
+				t.Errorf("groups %q, %v", names, err)
+			}
+			g, err := s.OpenGroup("new", GroupOptions{})
+			check(t, err)
+			checkLog(t, g.Log, 1, 1)
+			check(t, s.Close())
+		})
 	}
 }

@@ -372,11 +372,3 @@ func BumpEpoch(id NodeID) Change { return Change{Kind: KindBumpEpoch, ID: id} }
 func SetConfigEpoch(id NodeID, epoch uint64) Change {
 	return Change{Kind: KindSetConfigEpoch, ID: id, Epoch: epoch}
 }
-
-// Takeover rebuilds a group from what one of its members has: it begins a new generation, in which
-// that member has the only vote, and which the others enter without data when they are back. The
-// lost nodes are those that may have had more; all of them must be marked as failed (ErrNotFailed).
-// A generation that the group has reached already: no effect.
-func Takeover(group GroupID, id NodeID, generation uint64, lost ...NodeID) Change {
-	return Change{Kind: KindTakeover, Group: group, ID: id, Term: generation, Lost: lost}
-}

@@ -139,3 +139,11 @@ func (m *Map) IsAwaited(id GroupID) bool {
 func SkipEntry(group GroupID, e LogEntry, agreed []string, version uint64) Change {
 	return Change{Kind: KindSkipEntry, Group: group, Entry: &e, Agreed: agreed, Version: version}
 }
+
+// Takeover rebuilds a group from what one of its members has: it begins a new generation, in which
+// that member has the only vote, and which the others enter without data when they are back. The
+// lost nodes are those that may have had more; all of them must be marked as failed (ErrNotFailed).
+// A generation that the group has reached already: no effect.
+func Takeover(group GroupID, id NodeID, generation uint64, lost ...NodeID) Change {
+	return Change{Kind: KindTakeover, Group: group, ID: id, Term: generation, Lost: lost}
+}

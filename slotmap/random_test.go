@@ -77,7 +77,17 @@ func drawChange(t *rapid.T, m *slotmap.Map) slotmap.Change {
 		return slotmap.RaiseLevel(slotmap.LevelSecond, m.Version)
 	}
 	if rapid.Bool().Draw(t, "takeover") {
-		return slotmap.Takeover(group.Draw(t, "group"), id.Draw(t, "id"), small.Draw(t, "generation"),
+		g, plan := group.Draw(t, "group"), rapid.SampledFrom([]string{"p", "q"}).Draw(t, "plan")
+		switch rapid.IntRange(0, 3).Draw(t, "step") {
+		case 0:
+			r := slotmap.Recovery{Plan: plan, Origin: id.Draw(t, "origin")}
+			return slotmap.BeginRecovery(g, r, m.Version)
+		case 1:
+			return slotmap.FinishRecovery(g, plan, small.Draw(t, "generation"))
+		case 2:
+			return slotmap.CancelRecovery(g, plan)
+		}
+		return slotmap.Takeover(g, id.Draw(t, "id"), small.Draw(t, "generation"),
 			id.Draw(t, "lost"))
 	}
 	if rapid.Bool().Draw(t, "former") {
