@@ -16,7 +16,7 @@ import (
 //	piece      the keys that come next
 //	complete   the source has released the slots, and these keys are all there are
 //	drop       the keys are not wanted any more
-//	salvage    the end of the log is lost (TAKEOVER), and the slots are this group's already: the
+//	salvage    the end of the log is lost (a recovery), and the slots are this group's already: the
 //	           keys that have arrived completely are kept, and no others will follow
 //
 // Pieces are numbered, and only the next one in sequence has an effect: repeated, delayed or

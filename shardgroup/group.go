@@ -261,7 +261,7 @@ func (g *Group) Witness() bool { return g.opt.Witness }
 // block, whereas it may take long until the node gets to closing the member.
 //
 // So does a map that lacks the group and lists this node under another incarnation. The group may
-// have ended after a TAKEOVER, and by that map a leader would delete the keys from before it.
+// have ended after a recovery, and by that map a leader would delete the keys from before it.
 func (g *Group) NoteGeneration(m *slotmap.Map) {
 	group := m.Group(g.opt.ID)
 	if group == nil {

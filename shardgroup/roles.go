@@ -17,7 +17,7 @@ import (
 // can never be taken for the other.
 
 // channelOf is the channel on which a server of a group is reached. Each generation of a group has
-// channels of its own: members from before a TAKEOVER cannot reach those from after it.
+// channels of its own: members from before a recovery cannot reach those from after it.
 func channelOf(id slotmap.GroupID, generation uint64, witness bool) bus.Channel {
 	kind := bus.KindGroup
 	if witness {

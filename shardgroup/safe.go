@@ -85,7 +85,7 @@ func (t *truncation) nextSafe(safe uint64) uint64 {
 }
 
 // hasWitness reports whether the map gives the group a witness, and the configuration has one. That
-// is added after the map's data members (plan.Next), so after a TAKEOVER they all count by then.
+// is added after the map's data members (plan.Next), so after a recovery they all count by then.
 func (t *truncation) hasWitness() bool {
 	group := t.topology.Map().Group(t.opt.ID)
 	isWitness := func(s replica.Server) bool { return slotmap.IsWitnessID(s.ID) }

@@ -17,7 +17,7 @@ import (
 
 // How a member fetches another member's snapshot outside of Raft. A held member does so to get past
 // an entry (hold.go), a witness to replace a long log (witness_role.go), and the origin of a
-// TAKEOVER to get what only a closed witness has.
+// recovery to build its seed (sealed.go).
 //
 // A SnapshotCopy fetches parts from a SnapshotSource. Each part is a call of its own:
 //

@@ -170,7 +170,7 @@ func CheckWitnessSnapshot(r io.Reader) error {
 // both of these hold, and the keys in every other case:
 //
 //   - The witness says that it lacks free space for two copies. It would not keep the keys
-//     (space.go). With more space it gets them, since a TAKEOVER can use them if all data members
+//     (space.go). With more space it gets them, since a recovery can use them if all data members
 //     are lost.
 //   - Every data member has on its disk all that the snapshot covers. Either the safe index says
 //     so, or each has acknowledged that much in this term and confirms it now, as in safe.go.

@@ -277,7 +277,7 @@ func UnassignSlots(group GroupID, slots []Range, force bool) Change {
 // Abandon unassigns, by force, all slots that a group owns in this map: the group's log has shut
 // their gates, or is gone for good. If the change arrives late, slots that have got a newer epoch
 // in the meantime are left alone: the group may serve them again. So are all slots after a
-// TAKEOVER: the new generation has a log of its own, in which the gates may be open.
+// recovery: the new generation has a log of its own, in which the gates may be open.
 func (m *Map) Abandon(group GroupID) Change {
 	c := UnassignSlots(group, m.Ranges(group), true)
 	if g := m.Group(group); g != nil {

@@ -34,7 +34,7 @@
 //     effect.
 //   - A leader of the target that leaves its group only copies. Steps 2 to 5 are left to its
 //     successor, so the slots go to a group in which a member that stays was alive.
-//   - A target that was rebuilt from one member (TAKEOVER) may lack the end of a stage whose slots
+//   - A target that a recovery has founded anew may lack the end of a stage whose slots
 //     are its own already. It keeps what has come (SalvageStages).
 //   - A migration that was cancelled, or has failed, ends the stage (dropStages). It must not be
 //     ended because a leader has an old map, so a stage knows the version with which it began.

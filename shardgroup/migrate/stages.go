@@ -19,7 +19,7 @@ func (mv *Mover) stage(id string) (s fsm.StageInfo, ok bool) {
 }
 
 // SalvageStages completes stages whose end was lost with the rest of the log, when the group was
-// rebuilt from one member (TAKEOVER). The slots are the group's, and their source has deleted the
+// founded anew by a recovery. The slots are the group's, and their source has deleted the
 // keys: what has come is all there is. That may be a stage for an earlier hand-over, which was
 // taken back. Until this is done no gate may be opened: it would leave these keys behind.
 func (mv *Mover) SalvageStages(ctx context.Context, m *slotmap.Map) (done bool) {
