@@ -25,6 +25,21 @@ func (m *Member) Leader() string {
 	return leader
 }
 
+// silentTimeouts is after how many node time-outs HeardLeader takes a leader for gone.
+const silentTimeouts = 3
+
+// HeardLeader is Leader, unless that one has long been silent: Raft does not notice a loss while it
+// waits for the disk. A leader hears no leader, and truncates its log on a good disk too, so there
+// only a stall counts.
+func (m *Member) HeardLeader() string {
+	r := m.replica
+	stuck := r.Stalled() || r.MayBeStuck() && !r.IsLeader()
+	if stuck && r.LeaderSilence() > silentTimeouts*m.opt.NodeTimeout {
+		return ""
+	}
+	return m.Leader()
+}
+
 // Pending describes what the group is waiting for: this node's disk, a leader, more voters, or a
 // rise of the level. It returns "" if the group is settled.
 func (m *Member) Pending() string {

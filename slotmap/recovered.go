@@ -69,6 +69,9 @@ const (
 // Succeeds reports whether a recovery has ended the cluster with that id, and led to this one.
 func (m *Map) Succeeds(cluster string) bool { return slices.Contains(m.succeeded, cluster) }
 
+// FoundedBy reports whether a recovery with that plan has founded this cluster.
+func (m *Map) FoundedBy(plan string) bool { return m.ClusterID == plan && len(m.succeeded) > 0 }
+
 // Recovered returns the first map of the cluster that succeeds this one. m is the map of the best
 // metadata log, and descends from committed. Slots that have changed have the new Fence as their
 // epoch. released are those whose latest known step is a release.

@@ -52,6 +52,9 @@ func (o *Owners) Slot(c *Cluster, slot uint16) {
 		if !ok || h.Spare && len(h.Node.Map().Nodes()) == 1 { // a cluster by itself
 			continue
 		}
+		if h.Lost.Load() { // a lost node that runs is outside the promises
+			continue
+		}
 		if first >= 0 && !related(c.Hosts[first].Node.Map(), h.Node.Map()) {
 			continue // two spares have met, and are a cluster by themselves
 		}

@@ -2,6 +2,7 @@ package identity
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -24,6 +25,13 @@ type Seal struct {
 // Coordinator is the node that decides the plan's outcome.
 func (s *Seal) Coordinator() *slotmap.Node { return s.Survivors[0] }
 
+// Advice says what to do about the seal.
+func (s *Seal) Advice() error {
+	n := s.Coordinator()
+	return fmt.Errorf("recovery %s is under way: send CLUSTER RECOVER COMMIT or CANCEL to node %s "+
+		"(%s), or, if that is lost, name it in another PREPARE", s.Plan, n.ID, n.ClientAddr())
+}
+
 // Plans returns the ids of this plan and of those that it has replaced.
 func (s *Seal) Plans() (ids []string) {
 	for ; s != nil; s = s.Replaced {
@@ -37,10 +45,16 @@ func (s *Seal) Closes(id slotmap.GroupID) bool {
 	return s != nil && (slices.Contains(s.Groups, id) || s.Replaced.Closes(id))
 }
 
-// Excludes reports whether this node must not speak with a server.
-func (s *Seal) Excludes(serverID string) bool {
+// Survivor returns the survivor that has a server id, as a witness or otherwise; nil if none has.
+func (s *Seal) Survivor(serverID string) *slotmap.Node {
 	id, incarnation, _ := slotmap.SplitServerID(serverID)
-	return s != nil && !slices.ContainsFunc(s.Survivors, func(n *slotmap.Node) bool {
-		return n.ID == id && n.Incarnation == incarnation
-	})
+	for i := 0; s != nil && i < len(s.Survivors); i++ {
+		if n := s.Survivors[i]; n.ID == id && n.Incarnation == incarnation {
+			return n
+		}
+	}
+	return nil
 }
+
+// Excludes reports whether this node must not speak with a server.
+func (s *Seal) Excludes(serverID string) bool { return s != nil && s.Survivor(serverID) == nil }

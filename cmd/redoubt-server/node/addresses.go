@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -482,7 +483,11 @@ func (v *addresses) showHostTo(ctx context.Context, joiner *slotmap.Node) error 
 
 // resolve finds the bus address of a Raft server id, also of one that has just left the map.
 func (v *addresses) resolve(serverID string) (string, error) {
-	node := v.topology.Map().ByServerID(serverID)
+	seal := v.identity.Record().Seal
+	if seal.Excludes(serverID) {
+		return "", errExcluded
+	}
+	node := cmp.Or(seal.Survivor(serverID), v.topology.Map().ByServerID(serverID))
 	if node == nil {
 		id, incarnation, _ := slotmap.SplitServerID(serverID)
 		if left := v.forgotten.node(id); left != nil && left.Incarnation == incarnation {

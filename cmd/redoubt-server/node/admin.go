@@ -53,6 +53,7 @@ type admin struct {
 	saves      *saves
 	membership *membership
 	recovery   *recovery.Group
+	whole      *recovery.Cluster
 	sleep      *debugSleep
 	late       lateNodes
 	rewriting  sync.Mutex // held while the config file is replaced

@@ -93,6 +93,9 @@ func (gs *groups) openMeta(m *slotmap.Map) error {
 	if me.Replaces != "" {
 		return nil // first the cluster must know the new incarnation: rejoin.go
 	}
+	if me.Seal != nil || gs.topology.metaMember() != nil {
+		return nil // see seal.go
+	}
 	if gs.identity.Resetting() {
 		return nil // the old incarnation may have lost its votes already
 	}
@@ -153,8 +156,12 @@ func (gs *groups) followRebuild() error {
 func (gs *groups) moveTo(m *slotmap.Map, key string) error {
 	gs.mu.lock()
 	defer gs.mu.unlock()
+	return gs.moveToLocked(m, key)
+}
+
+func (gs *groups) moveToLocked(m *slotmap.Map, key string) error {
 	if gs.closing {
-		return errors.New("the node is stopping")
+		return errStopping
 	}
 	raw, err := json.Marshal(m)
 	if err != nil {

@@ -191,6 +191,7 @@ func (gs *groups) reconcile() (settled bool) {
 		return false
 	}
 	switch member := gs.topology.metaMember(); {
+	case me.Seal != nil:
 	case member == nil:
 		if err := gs.openMeta(m); err != nil {
 			gs.failUnlessFull(err)

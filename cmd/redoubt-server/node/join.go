@@ -722,6 +722,9 @@ func (ms *membership) changeForClient(ctx context.Context, c slotmap.Change) (*s
 
 // joiningError says what an operator can do about a join that does not come to an end.
 func (ms *membership) joiningError() error {
+	if seal := ms.identity.Record().Seal; seal != nil {
+		return fmt.Errorf("ERR %w", seal.Advice())
+	}
 	j := ms.identity.Record().OpenJoin
 	if j.JoinCluster == "" {
 		return errChanging

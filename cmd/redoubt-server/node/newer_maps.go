@@ -343,7 +343,7 @@ func (ms *membership) serveMetaState(
 	}
 	last := member.Replica().Last()
 	state := metaState{
-		Self: ms.identity.Record().ServerID(), Leader: ms.heardLeader(member),
+		Self: ms.identity.Record().ServerID(), Leader: member.HeardLeader(),
 		Group: member.Group(), Term: last.Term, Index: last.Index, Version: m.Version,
 		Voters: member.Replica().Configuration().VoterIDs(), Awaited: member.Replica().AwaitedVoters(),
 	}
@@ -356,18 +356,6 @@ func (ms *membership) serveMetaState(
 		}
 	}
 	return json.Marshal(state)
-}
-
-// heardLeader returns the leader that a member knows, unless that one has long been silent: Raft
-// does not notice a loss while it waits for the disk. A leader hears no leader, and truncates its
-// log on a good disk too, so there only a stall counts.
-func (ms *membership) heardLeader(member *metaraft.Member) string {
-	r := member.Replica()
-	stuck := r.Stalled() || r.MayBeStuck() && !r.IsLeader()
-	if stuck && r.LeaderSilence() > leaderlessChecks*ms.nodeTimeout() {
-		return ""
-	}
-	return member.Leader()
 }
 
 // askOthers calls ask for all other nodes of a map at once, and waits for it.

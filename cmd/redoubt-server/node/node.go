@@ -220,6 +220,11 @@ func compose(p *process, table *command.Table) (*Node, error) {
 	n.admin = &admin{
 		process: p, topology: n.topology, shard: n.shard, groups: n.groups, saves: n.saves,
 		membership: n.membership, sleep: sleep,
+		whole: recovery.NewCluster(recovery.ClusterDeps{
+			Identity: n.identity, Members: sealing{n.groups}, Seeds: n.seeds, Map: n.topology.Map,
+			Meta: n.topology.metaMember, BusAddr: n.addresses.busAddr, NodeTimeout: p.nodeTimeout,
+			Stop: n.stopAsLost, Logger: p.log,
+		}),
 		recovery: recovery.NewGroup(recovery.GroupDeps{
 			Topology: n.topology, Seeds: n.seeds, Member: n.shard.group.Load, Newest: p.newest,
 			NodeTimeout: p.nodeTimeout, Logger: p.log,
@@ -243,6 +248,8 @@ func (n *Node) startCluster() (greeted bool, err error) {
 		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
 		Stamps: n.addresses.stamps, Files: n.config.Load().ReservedFiles(),
 		Harmless: n.membership.isHarmless, HasLeft: n.membership.hasLeft,
+		Succeeds:    func(id string) bool { return n.topology.Map().Succeeds(id) },
+		OnRecovered: n.admin.whole.OnRecovered,
 	})
 	if err != nil {
 		return false, fmt.Errorf("opening the cluster bus: %w", err)
@@ -251,17 +258,31 @@ func (n *Node) startCluster() (greeted bool, err error) {
 	n.membership.handleCalls()
 	n.seeds.Handle(b)
 	n.admin.recovery.Handle(b)
+	n.admin.whole.Handle(b)
 	if err := n.ports.Open(n.config.Load().Cluster.BusPort, b.Listen); err != nil {
 		return false, fmt.Errorf("opening the cluster bus: %w", err)
 	}
 	n.wg.Go(n.portsLoop)
 	n.groups.removeStrayStores()
-	saved := n.topology.Map()
 	greeted = n.addresses.greetPeers()
 	if err := n.Err(); err != nil {
 		return false, err
 	}
-	return greeted, n.groups.openMeta(saved)
+	n.wg.Go(func() { n.admin.whole.Run(n.ctx) })
+	n.groups.mu.lock() // a recovery may seal the node by now
+	defer n.groups.mu.unlock()
+	return greeted, n.groups.openMeta(n.topology.Map())
+}
+
+// stopAsLost ends a node that a recovery has named lost.
+func (n *Node) stopAsLost(note identity.Note) {
+	if n.Err() != nil {
+		return
+	}
+	if err := n.identity.WriteNote(note); err != nil {
+		n.log.Error("it could not be noted that this node is lost", "error", err)
+	}
+	n.fail(note.Explain(n.dep.Storage))
 }
 
 // administration is what the frontend may change.

@@ -168,6 +168,9 @@ var errStranger = errors.New("node: the peer, in this incarnation, is not in the
 // admit decides whether a peer of this cluster may use a channel. The metadata channel
 // is open to all of the cluster, since a node with an old map learns the new one there.
 func (t *topology) admit(from bus.Identity, ch bus.Channel) error {
+	if t.identity.Record().Seal.Excludes(from.ServerID()) {
+		return errExcluded
+	}
 	if ch.Kind == bus.KindMeta {
 		return nil
 	}

@@ -18,7 +18,8 @@ func (ad *admin) PrepareRecovery(
 	ctx context.Context, lost []slotmap.NodeID, metadata bool,
 ) ([]string, error) {
 	if metadata || !ad.awaitMetaLeader(ctx) {
-		return nil, replyError("ERR the metadata group cannot be recovered")
+		lines, err := ad.whole.Prepare(ctx, lost, metadata)
+		return lines, recoveryError(err)
 	}
 	lines, err := ad.recovery.Prepare(ctx, lost)
 	return lines, recoveryError(err)
@@ -26,11 +27,17 @@ func (ad *admin) PrepareRecovery(
 
 // CommitRecovery implements cluster.Recovery.
 func (ad *admin) CommitRecovery(ctx context.Context, plan string) error {
+	if ad.whole.Answers(plan) {
+		return recoveryError(ad.whole.Commit(ctx, plan))
+	}
 	return recoveryError(ad.recovery.Commit(ctx, plan))
 }
 
 // CancelRecovery implements cluster.Recovery.
 func (ad *admin) CancelRecovery(ctx context.Context, plan string) error {
+	if ad.whole.Answers(plan) {
+		return recoveryError(ad.whole.Cancel(ctx, plan))
+	}
 	return recoveryError(ad.recovery.Cancel(ctx, plan))
 }
 

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -63,6 +64,9 @@ func (t *topology) show(m *slotmap.Map) {
 	old := t.current.Load()
 	if old.ClusterID != m.ClusterID || old.Version >= m.Version {
 		return // of a cluster this node has left, or older
+	}
+	if t.identity.Record().Seal != nil {
+		return // a recovery counts on the map that this node has
 	}
 	t.onNewer(old, m)
 	t.current.Store(m)
@@ -220,3 +224,6 @@ func (t *topology) myGroup(m *slotmap.Map) slotmap.GroupID {
 	}
 	return ""
 }
+
+// errExcluded is returned for a peer with which a sealed node does not speak.
+var errExcluded = errors.New("node: a recovery is under way that takes the peer for lost")

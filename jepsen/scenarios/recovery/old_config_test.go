@@ -61,6 +61,22 @@ func TestOldConfigFileFromBeforeASeal(t *testing.T) {
 	}
 }
 
+// A config file from before a recovery of the whole cluster is refused, and the stores stay.
+func TestOldConfigFileAfterARecovery(t *testing.T) {
+	simtest.Simulate(t, 2, 1, func(t *testing.T, c *sim.Cluster) {
+		check := simtest.Watch(t, c)
+		putBackOld := simtest.BackUpConfig(t, c, 1)
+		simtest.Lose(t, c, 0)
+		simtest.Recover(t, c, 1, 0)
+		putBackNew := simtest.BackUpConfig(t, c, 1)
+		c.Kill(1)
+		putBackOld()
+		mustFail(t, c.Start(1), "the cluster config file is an old copy")
+		putBackNew()
+		check()
+	})
+}
+
 // An old config file has a password that was revoked since. Whoever logged in with it at the start
 // would stay logged in. The founder's file may be from when it had no peers to ask.
 func TestOldConfigFileHasARevokedPassword(t *testing.T) {

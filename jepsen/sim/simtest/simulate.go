@@ -156,7 +156,9 @@ func Finish(t *testing.T, c *sim.Cluster, l *sim.Load) {
 		t.Error(w)
 	}
 	Verify(t, c)
-	if !sim.Until(10*time.Second, func() bool { return StatesCompared(t, c) }) {
+	hasReplica := func(g *slotmap.Group) bool { return len(g.Members) > 1 }
+	if slices.ContainsFunc(Largest(c).Groups(), hasReplica) &&
+		!sim.Until(10*time.Second, func() bool { return StatesCompared(t, c) }) {
 		t.Error("no states were compared while the cluster was working")
 	}
 }
