@@ -112,11 +112,12 @@ func faultAtStep(t *testing.T, c *sim.Cluster, step, fault string, atOrigin bool
 	if fault == "killed" {
 		simtest.Restart(t, c, victim)
 	}
-	if simtest.Await(t, "the plan is decided", func() bool {
-		return g.inMap(c).Recovery == nil || c.Commit(p) == nil
-	}); g.inMap(c).Generation == 0 {
-		simtest.Recover(t, c, g.replica, g.master)
-	}
+	simtest.Await(t, "the successor", func() bool {
+		if g.inMap(c).Generation == 0 && c.Commit(p) != nil {
+			p, _ = c.Prepare(g.replica, simtest.IDs(c, g.master))
+		}
+		return g.inMap(c).Generation > 0
+	})
 	check()
 	g.mustBe(t, c, 1)
 	awaitNoSeeds(t, c)

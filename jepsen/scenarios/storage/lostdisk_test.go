@@ -782,9 +782,10 @@ func replaceMachine(t *testing.T, c *sim.Cluster) (old, fresh int) {
 	c.Wipe(fresh, false)
 	c.Isolate(old)
 	simtest.Restart(t, c, fresh)
-	simtest.Await(t, "the slots are taken over", func() bool {
-		return c.Call(fresh, "CLUSTER", "FAILOVER", "TAKEOVER").Err == nil
+	simtest.Await(t, "it has rejoined", func() bool {
+		return c.Node(fresh).Map().ByServerID(c.Node(fresh).ServerID()) != nil
 	})
+	simtest.MustSay(t, simtest.Recover(t, c, fresh), "begins empty")
 	for _, i := range c.AllBut(old) {
 		c.Net.Reset(c.Name(old), c.Name(i))
 	}
@@ -816,8 +817,8 @@ func TestReplacedIncarnationEndsNoSuccessor(t *testing.T) {
 }
 
 // A node joins before its first election, and loses its disk before the map has it as the leader.
-// It is told to send TAKEOVER, and that is accepted.
-func TestTakeoverOfAGroupThatWasNeverLed(t *testing.T) {
+// It is told to recover its group, and that is accepted.
+func TestRecoveryOfAGroupThatWasNeverLed(t *testing.T) {
 	simtest.Simulate(t, 3, 3, func(t *testing.T, c *sim.Cluster) {
 		const added = 3
 		c.AddHost(added, c.Hosts[0].Args)
@@ -837,9 +838,10 @@ func TestTakeoverOfAGroupThatWasNeverLed(t *testing.T) {
 		c.Wipe(added, false)
 		simtest.Restart(t, c, added)
 		simtest.Await(t, "the advice", func() bool {
-			return strings.Contains(c.Node(added).Unsettled(), "TAKEOVER")
+			return strings.Contains(c.Node(added).Unsettled(), "CLUSTER RECOVER PREPARE")
 		})
-		simtest.Do(t, c, added, "CLUSTER", "FAILOVER", "TAKEOVER")
+		simtest.Recover(t, c, added)
+		simtest.Settled(t, c)
 	})
 }
 
