@@ -236,7 +236,7 @@ func (s *sender) send(ctx context.Context, requests []*request, answered answere
 		}
 		if time.Since(last) > retryTimeout {
 			return fmt.Errorf("no success for %v: %w (if a group has no master, raft_pending in "+
-				"INFO raft says so on its nodes: see \"A group has no majority\" in docs/runbook.md)",
+				"INFO raft says so on its nodes: see \"A majority is lost\" in docs/runbook.md)",
 				retryTimeout, cause)
 		}
 		requests = left
