@@ -170,9 +170,8 @@ func (r *recovery) recoverCluster(ctx context.Context, v *survey) (err error) {
 	if r.renewed {
 		return pending{errors.New("the recovered cluster has no metadata leader yet")}
 	}
-	r.cancelPlans(v.alive) // of a command that was killed
 	for _, n := range v.alive {
-		err = r.carryOut(ctx, []survivor{n}, v.lost)
+		err = r.carryOut(ctx, v, n)
 		if err == nil || !strings.Contains(err.Error(), "send the command to another") {
 			break
 		}
@@ -194,64 +193,71 @@ func (r *recovery) recoverGroups(ctx context.Context, v *survey, stopped []group
 		}
 		origins = append(origins, origin)
 	}
-	for _, g := range stopped {
-		r.cancelPlans(g) // of a command that was killed
-	}
-	return r.carryOut(ctx, origins, v.lost)
+	return r.carryOut(ctx, v, origins...)
 }
 
 // carryOut has each origin prepare a plan, shows the plans, asks once, and commits them. Whatever
 // is not committed is cancelled.
-func (r *recovery) carryOut(ctx context.Context, origins []survivor, lost []member) (err error) {
-	defer func() {
-		if err != nil {
-			r.cancelPlans(origins)
+func (r *recovery) carryOut(ctx context.Context, v *survey, origins ...survivor) error {
+	var plans []plan // those of the first origins
+	defer func() { r.cancelPlans(origins[:len(plans)]) }()
+	for _, n := range origins {
+		p, err := r.prepare(ctx, v, n)
+		if err == nil {
+			plans = append(plans, p)
 		}
-	}()
-	defer context.AfterFunc(ctx, func() { r.cancelPlans(origins) })() // ends a long PREPARE
-	prepare := []string{"CLUSTER", "RECOVER", "PREPARE"}
-	if r.metadata {
-		prepare = append(prepare, "METADATA")
-	}
-	if len(lost) > 0 {
-		prepare = slices.Concat(prepare, []string{"LOST"}, idsOf(lost))
-	}
-	plans := make([]plan, len(origins))
-	for i, n := range origins {
-		reply, err := r.call(n.addr, prepare...)
 		if ctx.Err() != nil {
 			return errCancelled
 		}
 		if err != nil {
 			return err
 		}
-		for _, line := range reply.Array() {
-			plans[i] = append(plans[i], line.String())
-		}
 	}
 	for _, p := range plans {
 		fmt.Printf("\n%s\n", strings.Join(p, "\n  "))
 	}
 	question := "Carry this out?"
-	if len(lost) > 0 {
+	if len(v.lost) > 0 {
 		question = "Carry this out, and forget the nodes that do not answer?"
 	}
 	if err := r.confirm(ctx, question); err != nil {
 		return err
 	}
-	for i, p := range plans {
-		if _, err := r.call(origins[i].addr, "CLUSTER", "RECOVER", "COMMIT", p.id()); err != nil {
+	for ; len(plans) > 0; plans, origins = plans[1:], origins[1:] {
+		p, n := plans[0], origins[0]
+		if _, err := r.call(n.addr, "CLUSTER", "RECOVER", "COMMIT", p.id()); err != nil {
 			return err
 		}
-		r.renewed, r.recovered = r.renewed || p.isForCluster(), append(r.recovered, origins[i].id)
+		r.renewed, r.recovered = r.renewed || p.isForCluster(), append(r.recovered, n.id)
 		r.backup = slotmap.InOrder(append(r.backup, p.needBackup()...))
 		fmt.Printf("\nCommitted plan %s\n", p.id())
 	}
 	return nil
 }
 
-// cancelPlans cancels what these nodes have prepared. Most have nothing, and answer with an error.
-// One that does not get the command keeps its plan until the next run, or its own restart.
+// prepare returns a node's plan. After an error the node has cancelled it.
+func (r *recovery) prepare(ctx context.Context, v *survey, n survivor) (p plan, err error) {
+	defer context.AfterFunc(ctx, func() { r.cancelPlans([]survivor{n}) })() // ends a long PREPARE
+	words := []string{"CLUSTER", "RECOVER", "PREPARE"}
+	if r.metadata {
+		words = append(words, "METADATA")
+	}
+	if len(v.lost) > 0 {
+		words = slices.Concat(words, []string{"LOST"}, idsOf(v.lost))
+	}
+	reply, err := r.call(n.addr, words...)
+	if err != nil && strings.Contains(err.Error(), "CANCEL") { // a killed command has left its plan
+		r.cancelPlans(v.alive)
+		return nil, pending{fmt.Errorf("cancelling an earlier plan (%w)", err)}
+	}
+	for _, line := range reply.Array() {
+		p = append(p, line.String())
+	}
+	return p, err
+}
+
+// cancelPlans cancels what these nodes have prepared; the others answer with an error. One that
+// does not get the command keeps its plan until the next run, or its own restart.
 func (r *recovery) cancelPlans(nodes []survivor) {
 	for _, n := range nodes {
 		_, _ = r.call(n.addr, "CLUSTER", "RECOVER", "CANCEL")
@@ -425,8 +431,8 @@ func (r *recovery) report(v *survey) {
 	}
 	for _, n := range v.alive {
 		if len(n.slots) > 0 && len(v.groupOf(n.id)) == 1 {
-			fmt.Printf("The master at %s has no replica. Let a new node MEET it, and send that one\n"+
-				"  CLUSTER REPLICATE %s\n", n.addr, n.id)
+			fmt.Printf("The master at %s has no replica. Let a new node MEET it, "+
+				"and send that one\n  CLUSTER REPLICATE %s\n", n.addr, n.id)
 		}
 	}
 }
