@@ -232,7 +232,7 @@ func (r *recovery) carryOut(ctx context.Context, v *survey, origins ...survivor)
 		r.backup = slotmap.InOrder(append(r.backup, p.needBackup()...))
 		fmt.Printf("\nCommitted plan %s\n", p.id())
 	}
-	return nil
+	return r.dropLocal() // a plan may have taken nodes out of the map by itself
 }
 
 // prepare returns a node's plan. After an error the node has cancelled it.
@@ -352,7 +352,7 @@ func (r *recovery) forget(ctx context.Context, lost []member) error {
 			return err
 		}
 	}
-	if err := r.dropLocal(lost); err != nil {
+	if err := r.dropLocal(); err != nil {
 		return err
 	}
 	for _, m := range lost {

@@ -168,8 +168,8 @@ func (r *recovery) localIndex(m member) int {
 
 // dropLocal keeps `up` from starting lost nodes again. Their files move out of the way, since `add`
 // may use their ports.
-func (r *recovery) dropLocal(lost []member) error {
-	for _, m := range lost {
+func (r *recovery) dropLocal() error {
+	for _, m := range r.lost {
 		s, i := r.local, r.localIndex(m)
 		if i < 0 {
 			continue
@@ -258,8 +258,14 @@ func (v *survey) stoppedGroups() (stopped []group) {
 	return stopped
 }
 
-// best returns the member with the longest log, which has the least to copy.
-func (g group) best() survivor { return g.highest("raft_last_index") }
+// best returns the member that has come furthest. Where members are held, that is the one whose
+// plan gives up the least.
+func (g group) best() survivor {
+	if g.heldEntry() > 0 {
+		return g.highest("raft_applied_index")
+	}
+	return g.highest("raft_last_index")
+}
 
 func (g group) highest(field string) survivor {
 	return slices.MaxFunc(g, func(a, b survivor) int {
