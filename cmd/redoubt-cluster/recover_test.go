@@ -1,0 +1,59 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+const somePlan = `plan 7f3e: a new cluster of a2; a1 can return only empty
+metadata: from a2, entry 912; later changes, also of users, may be lost
+0-99,300: no copy survives; the slots become unassigned, and need a backup
+400-499: from a2, entry 88140; later writes may be lost
+no slots: no survivor has the keys; the group begins empty, and needs a backup
+slots 600: their group has left the cluster; they become unassigned, and need a backup`
+
+const someNodes = `a1 ::1:7000@17000,name master,fail - 0 0 1 disconnected 0-99 300 [5->-b1]
+a2 192.0.2.1:7001@17001 myself,slave a1 0 0 1 connected
+`
+
+func TestPlan(t *testing.T) {
+	p := plan(strings.Split(somePlan, "\n"))
+	backup := slotmap.FormatRanges(p.needBackup())
+	if p.id() != "7f3e" || !p.isForCluster() || backup != "0-99,300,600" {
+		t.Errorf("id %q, for the cluster %v, backup for %s", p.id(), p.isForCluster(), backup)
+	}
+}
+
+func TestParseMembers(t *testing.T) {
+	all, err := parseMembers(someNodes)
+	if err != nil || len(all) != 2 {
+		t.Fatal(all, err)
+	}
+	if m := all[0]; m.addr != "[::1]:7000" || !m.failed || m.myself || m.master != "" ||
+		slotmap.FormatRanges(m.slots) != "0-99,300" {
+		t.Errorf("the master is %+v", m)
+	}
+	if m := all[1]; m.port != 7001 || m.failed || !m.myself || m.master != "a1" {
+		t.Errorf("the replica is %+v", m)
+	}
+}
+
+// Whatever a node answers, the slots that are read from it exist.
+func FuzzAnswers(f *testing.F) {
+	f.Add(somePlan)
+	f.Add(someNodes)
+	f.Fuzz(func(t *testing.T, text string) {
+		slots := plan(strings.Split(text, "\n")).needBackup()
+		all, _ := parseMembers(text)
+		for _, m := range all {
+			slots = append(slots, m.slots...)
+		}
+		for _, r := range slots {
+			if r.Start > r.End || r.End >= slotmap.SlotCount {
+				t.Errorf("slots %v", r)
+			}
+		}
+	})
+}
