@@ -189,7 +189,7 @@ func (r *Group) Commit(ctx context.Context, id string) error {
 	}
 	m, err := r.change(ctx, slotmap.FinishRecovery(p.group, id, p.generation))
 	if err != nil {
-		return fmt.Errorf("%w; the plan may still be carried out: repeat the command to learn that", err)
+		return fmt.Errorf("%w; the plan may still be carried out: repeat the command to see", err)
 	}
 	r.plan.CompareAndSwap(p, nil)
 	if g := m.Group(p.group); g == nil || g.Seed != id {
@@ -275,12 +275,10 @@ func (r *Group) Run(ctx context.Context) {
 	for {
 		changed := r.dep.Topology.Changed()
 		r.dropStale(ctx)
-		m, member := r.dep.Topology.Map(), r.dep.Member()
-		g := m.GroupOf(r.dep.Topology.Self())
-		if g == nil || member != nil && member.Leader() != "" {
+		if advice := r.ownAdvice(); advice == "" {
 			warned = time.Time{}
-		} else if advice := Advice(m, g); advice != "" && time.Since(warned) >= warningInterval {
-			r.dep.Logger.Warn("this node's group has no master", "group", g.ID, "hint", advice)
+		} else if time.Since(warned) >= warningInterval {
+			r.dep.Logger.Warn("this node's group has no master", "hint", advice)
 			warned = time.Now()
 		}
 		select {
@@ -290,6 +288,19 @@ func (r *Group) Run(ctx context.Context) {
 		case <-time.After(replica.UntilAligned(time.Second)):
 		}
 	}
+}
+
+// ownAdvice is Advice for this node's group, if that is sealed, or has had the time to elect a
+// master and has none.
+func (r *Group) ownAdvice() string {
+	m, member := r.dep.Topology.Map(), r.dep.Member()
+	g := m.GroupOf(r.dep.Topology.Self())
+	waits := member != nil && member.Leader() == "" &&
+		member.Replica().LeaderSilence() >= electionWait*r.dep.NodeTimeout()
+	if g == nil || g.Recovery == nil && !waits {
+		return ""
+	}
+	return Advice(m, g)
 }
 
 // dropStale forgets this node's plan if the map has ended it, and cancels a plan in the map that

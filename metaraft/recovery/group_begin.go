@@ -265,32 +265,30 @@ func voters(m *slotmap.Map, g *slotmap.Group) []*slotmap.Node {
 	})
 }
 
-// Advice says what an operator can do about a group without a master, if it is sealed or half of
-// its voters are marked as failed. Otherwise it is "".
+// Advice says what an operator can do about a group without a master. It is "" if the map shows no
+// reason why the group should not elect one.
 func Advice(m *slotmap.Map, g *slotmap.Group) string {
 	if r := g.Recovery; r != nil {
-		return fmt.Sprintf("the group is sealed for plan %s: send node %s (%s) CLUSTER RECOVER COMMIT "+
-			"or CANCEL with that id", r.Plan, r.Origin, m.Node(r.Origin).ClientAddr())
+		return fmt.Sprintf("the group is sealed for plan %s: send node %s (%s) CLUSTER RECOVER "+
+			"COMMIT or CANCEL with that id", r.Plan, r.Origin, m.Node(r.Origin).ClientAddr())
 	}
 	var failed []slotmap.NodeID
+	whom := "a spare node CLUSTER REPLICATE " + string(cmp.Or(g.Leader, g.Members[0])) + ", and then"
 	for _, n := range holders(m, g) {
 		if n.Failed {
 			failed = append(failed, n.ID)
+		} else if n.Group == g.ID {
+			whom = "node " + string(n.ID)
 		}
 	}
-	all := voters(m, g)
-	live := slices.DeleteFunc(slices.Clone(all), func(n *slotmap.Node) bool { return n.Failed })
-	if len(live) > len(all)/2 && !slices.ContainsFunc(g.Former, func(id slotmap.NodeID) bool {
-		return slices.Contains(failed, id) // it may still have a vote
-	}) && !slices.Contains(failed, g.Leader) {
-		return ""
+	switch {
+	case len(failed) > 0:
+		return fmt.Sprintf("start the failed nodes; if they are gone for good, send %s "+
+			"CLUSTER RECOVER PREPARE LOST %s", whom, joinIDs(failed))
+	case g.Generation > 0 && g.Seed == "" && g.Leader == "":
+		return "a TAKEOVER of release 0.2.0 is unfinished: send " + whom + " CLUSTER RECOVER PREPARE"
 	}
-	whom := fmt.Sprintf("a spare node CLUSTER REPLICATE %s, and then", cmp.Or(g.Leader, g.Members[0]))
-	if i := slices.IndexFunc(live, func(n *slotmap.Node) bool { return n.Group == g.ID }); i >= 0 {
-		whom = fmt.Sprintf("node %s", live[i].ID)
-	}
-	return fmt.Sprintf("start the failed nodes; if they are gone for good, send %s "+
-		"CLUSTER RECOVER PREPARE LOST %s", whom, joinIDs(failed))
+	return ""
 }
 
 // adviceOnOthers is Advice for all groups but one that are sealed, or whose master has failed.

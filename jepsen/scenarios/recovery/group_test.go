@@ -1,6 +1,8 @@
 package recovery
 
 import (
+	"bytes"
+	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
@@ -129,6 +131,9 @@ func TestRecoverAdvisesAndRefuses(t *testing.T) {
 			_, err := c.Prepare(host, lost)
 			return err
 		}
+		logs := &simtest.LogBuffer{}
+		c.Log = slog.New(slog.NewTextHandler(logs, nil))
+		simtest.RestartAs(t, c, g.replica, 0)
 		pending := func(text string) {
 			simtest.Await(t, text, func() bool {
 				return strings.Contains(c.Info(g.replica, "raft_pending", "INFO"), text) &&
@@ -141,6 +146,9 @@ func TestRecoverAdvisesAndRefuses(t *testing.T) {
 		lost := simtest.IDs(c, g.master, g.witness)
 		other := c.AllBut(g.master, g.replica, g.witness, (g.witness+3)%6)[0]
 		pending("CLUSTER RECOVER PREPARE LOST")
+		simtest.Await(t, "the log's advice", func() bool {
+			return bytes.Contains(logs.All(), []byte("CLUSTER RECOVER PREPARE LOST"))
+		})
 		mustFail(t, prepare(other, lost...), "send node "+string(c.ID(g.replica)))
 		mustFail(t, prepare(g.replica), "name them after LOST")
 		mustFail(t, prepare(g.replica, lost[0]), "no answer from "+string(lost[1]))
