@@ -29,7 +29,7 @@ type Identity struct {
 	current atomic.Pointer[Record]   // is replaced, and never changed
 	noted   atomic.Pointer[notedMap] // what identityFile has; is replaced under mu
 
-	// mu is held while the config file or identityFile is written, and guards what follows.
+	// mu is held while the config file, identityFile or a note is written, and guards what follows.
 	mu       lock
 	next     *Record          // the record that an unfinished reset will install
 	proofs   map[string]Proof // for the stores that it removes

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"sync"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/persistence"
@@ -525,6 +526,25 @@ func TestNotes(t *testing.T) {
 			t.Errorf("%s, without the data: %v", cause, err)
 		}
 	}
+}
+
+// Writers of one file share its temporary file, so they have to take turns.
+func TestNotesAtOnce(t *testing.T) {
+	s, err := persistence.OpenDir(t.TempDir(), "nodes.conf", quiet)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	i := New(s, load(t, s))
+	var wg sync.WaitGroup
+	for range 8 {
+		wg.Go(func() {
+			if err := i.WriteNote(Note{Cause: Lost, Reason: "the reason"}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
 }
 
 func TestNoteOfTheSecondFormat(t *testing.T) {
