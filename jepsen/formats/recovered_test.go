@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/persistence"
@@ -109,4 +111,73 @@ func TestLostNodesReturn(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The map has the generation of a TAKEOVER that its origin has not begun. The group serves nothing,
+// whether or not the lost nodes are back, until a recovery founds it from the older stores.
+func TestUnfinishedTakeover(t *testing.T) {
+	for _, back := range []bool{false, true} {
+		t.Run(fmt.Sprint("back=", back), func(t *testing.T) {
+			t.Parallel()
+			const name = "format2/takeover-unfinished"
+			simulate(t, name, func(t *testing.T, dirs []string, want Contents) {
+				c := start(t, []string{dirs[5], dirs[1], dirs[2], dirs[3]})
+				origin, away := c.addrs[0], []string{dirs[0], dirs[4]}
+				lost := []string{"LOST", "5a3f38f878c798c7d7bb29080745fadb7f9327d6",
+					"317698b21c2457f00980c6a7974d8d08da04f38d"}
+				if back {
+					c.add(away...)
+					away, lost = nil, nil
+				}
+				time.Sleep(10 * time.Second)
+				for _, addr := range c.addrs {
+					if r := c.call(addr, "GET", "{b}saved"); r.Err == nil {
+						t.Fatalf("%s answers %q", addr, r.Value)
+					}
+				}
+				c.recover(origin, lost...)
+				c.add(away...)
+				c.await(want)
+			})
+		})
+	}
+}
+
+// A rebuilt map has missed a migration, a TAKEOVER and a node, and nobody has claimed them. The
+// recovery of the whole cluster finds all keys. It leaves that node out, which then ends.
+func TestUnclaimedChanges(t *testing.T) {
+	for name, coordinator := range map[string]int{"on the rebuilt node": 3, "on another": 0} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			simulate(t, "format2/unclaimed", func(t *testing.T, dirs []string, want Contents) {
+				c := start(t, dirs)
+				time.Sleep(10 * time.Second)
+				const missed = "1e0e934a44db31e291dfaa215c10e4b219cbd78c" // the last node
+				c.recover(c.addrs[coordinator], "METADATA")
+				c.until(func() error {
+					if err := c.nodes[6].Err(); !strings.Contains(fmt.Sprint(err), "named lost") {
+						return fmt.Errorf("the missed node has the error %v", err)
+					}
+					return nil
+				})
+				c.nodes[6].Kill()
+				c.nodes, c.addrs = c.nodes[:6], c.addrs[:6]
+				for i, line := range want.Slots {
+					want.Slots[i] = strings.Replace(line, " "+missed, "", 1)
+				}
+				c.await(want)
+			})
+		})
+	}
+}
+
+// recover has a node prepare a recovery, and commits the plan.
+func (c *cluster) recover(addr string, words ...string) {
+	c.t.Helper()
+	r := c.call(addr, append([]string{"CLUSTER", "RECOVER", "PREPARE"}, words...)...)
+	if r.Err != nil {
+		c.t.Fatalf("PREPARE: %v", r.Err)
+	}
+	plan, _, _ := strings.Cut(strings.TrimPrefix(texts(r.Value)[0], "plan "), ":")
+	c.must(addr, "CLUSTER", "RECOVER", "COMMIT", plan)
 }
