@@ -223,3 +223,11 @@ type LogEntry struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
 }
+
+// Master returns the node that is shown as the group's master; "" if it has none, or g is nil.
+func (g *Group) Master() NodeID {
+	if g == nil {
+		return ""
+	}
+	return g.Leader
+}

@@ -39,16 +39,31 @@ import (
 // Of two addresses of a node the one with the greater number (Node.Moved) is newer. Only the node
 // itself assigns numbers: one more than the greatest that it has assigned or heard from a peer.
 
-// methodAddresses exchanges lists of nodes, of which only the addresses are used.
-const methodAddresses = "node.addresses"
+const (
+	// methodAddresses exchanges lists of nodes, of which only the addresses are used.
+	methodAddresses = "node.addresses"
+	// methodNodeInfo asks a node to describe itself, and methodWho only for its ids. Package
+	// membership answers both, also to callers that are not in the map.
+	methodNodeInfo = "node.hello"
+	methodWho      = "node.who"
+
+	busPortOffset = 10000 // is added to the client port to make the bus port
+
+	// The pause between two attempts to get a new address into the map doubles within these bounds.
+	minPublishRetry = 200 * time.Millisecond
+	maxPublishRetry = 2 * time.Second
+	// publishTimeout bounds one attempt.
+	publishTimeout = 3 * time.Second
+	// hostCheckInterval is about how often a node looks whether its machine has a new address.
+	hostCheckInterval = time.Second
+)
 
 // addresses tracks this node's address, and the addresses of peers that are newer than the map's.
 type addresses struct {
 	*process
-	identity  *identity.Identity
-	topology  *topology
-	forgotten *forgotten
-	proposed  atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
+	identity *identity.Identity
+	topology *topology
+	proposed atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 
 	// See stamps.go.
 	stamps   *identity.Stamps
@@ -66,6 +81,15 @@ type addresses struct {
 
 	contactAddrs []string // see noteContacts
 }
+
+// newAddresses reads the node's stamps. The topology must have its first map.
+func newAddresses(p *process, i *identity.Identity, t *topology) (*addresses, error) {
+	v := &addresses{process: p, identity: i, topology: t}
+	return v, v.loadStamps()
+}
+
+// handleCalls registers what this package answers on the bus.
+func (v *addresses) handleCalls() { v.bus.HandleReturning(methodAddresses, v.serveAddresses) }
 
 // describe is a node for the map; host is where its process is reached.
 func describe(c *config.Config, r *identity.Record, a config.Announce, host string) slotmap.Node {
@@ -348,15 +372,6 @@ func (v *addresses) tellPeersWhile(load func()) {
 	load()
 }
 
-// callAll runs call for all peers at once, and waits for it.
-func callAll[Peer any](peers []Peer, call func(Peer)) {
-	var wg sync.WaitGroup
-	for _, peer := range peers {
-		wg.Go(func() { call(peer) })
-	}
-	wg.Wait()
-}
-
 // publishAddress keeps this node's address in the map up to date until the node stops.
 func (v *addresses) publishAddress() {
 	if err := v.checkReachable(v.peerAddrs()...); err != nil {
@@ -366,7 +381,7 @@ func (v *addresses) publishAddress() {
 		v.log.Warn("cluster-announce-ip is not in bind: neither clients nor nodes reach this node "+
 			"there, unless something forwards its ports", "address", host)
 	}
-	for pause := joinRetry; ; pause = min(2*pause, maxJoinRetry) {
+	for pause := minPublishRetry; ; pause = min(2*pause, maxPublishRetry) {
 		v.checkHost()
 		v.expectPeers()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
@@ -377,14 +392,14 @@ func (v *addresses) publishAddress() {
 			case <-v.ctx.Done():
 				return
 			case <-changed:
-			case <-time.After(replica.UntilAligned(settledInterval)):
+			case <-time.After(replica.UntilAligned(hostCheckInterval)):
 			}
-			pause = joinRetry
+			pause = minPublishRetry
 			v.checkHost()
 			v.expectPeers()
 		}
 		v.tellPeers(v.contacts()...)
-		ctx, cancel := context.WithTimeout(v.ctx, leaveTimeout)
+		ctx, cancel := context.WithTimeout(v.ctx, publishTimeout)
 		_ = v.putInMap(ctx) // tried again until it is shown
 		cancel()
 		if !sleep(v.ctx, pause) {
@@ -490,7 +505,7 @@ func (v *addresses) resolve(serverID string) (string, error) {
 	node := cmp.Or(seal.Survivor(serverID), v.topology.Map().ByServerID(serverID))
 	if node == nil {
 		id, incarnation, _ := slotmap.SplitServerID(serverID)
-		if left := v.forgotten.node(id); left != nil && left.Incarnation == incarnation {
+		if left := v.topology.forgottenNode(id); left != nil && left.Incarnation == incarnation {
 			node = left
 		}
 	}
@@ -498,4 +513,16 @@ func (v *addresses) resolve(serverID string) (string, error) {
 		return "", fmt.Errorf("node: %s is not in the map", serverID)
 	}
 	return v.busAddr(node), nil
+}
+
+// nodeAt returns which member of this cluster answers a new connection to addr.
+func (v *addresses) nodeAt(ctx context.Context, addr string) (slotmap.NodeID, error) {
+	var them struct {
+		Node slotmap.NodeID `json:"node"`
+	}
+	answer, err := v.bus.CallMember(ctx, addr, methodNodeInfo, nil)
+	if err == nil {
+		err = json.Unmarshal(answer, &them)
+	}
+	return them.Node, err
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -23,11 +22,6 @@ import (
 )
 
 const (
-	// adminTimeout bounds an administrative command.
-	adminTimeout = 10 * time.Second
-	// settleTimeout is how long a command waits for what usually follows within milliseconds:
-	// ADDSLOTS, for example, until the slots are served.
-	settleTimeout = 2 * time.Second
 	// witnessTimeout is how long REPLICATE waits until another node has taken over as the witness.
 	witnessTimeout = 3 * time.Second
 )
@@ -36,12 +30,8 @@ const (
 var (
 	errOthersFailed = replyError("ERR all other nodes with the data of this one have failed: " +
 		"start one of them, or FORGET them, first")
-	errDBNotEmpty  = replyError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
-	errSlotsInUse  = replyError("ERR some of these slots have keys: delete them first")
-	errMissedSteps = replyError("ERR " + shardgroup.ErrMissedSteps.Error())
-	errReload      = replyError("ERR the data are not the same after they were loaded again")
-	errTimedOut    = replyError("ERR the cluster has not done this in time, and may still do it: " +
-		"see whether it has before you repeat it")
+	errDBNotEmpty = replyError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
+	errReload     = replyError("ERR the data are not the same after they were loaded again")
 )
 
 // admin changes slots, epochs and roles, and serves the commands about the process.
@@ -85,22 +75,6 @@ func (ad *admin) RefreshMap(ctx context.Context) error {
 		}
 	}
 	return ad.AwaitLatestMap(ctx)
-}
-
-// clientError turns the error of a change of the map into a reply. The frontend rewords the errors
-// for which Redis has a text of its own.
-func clientError(err error) error {
-	switch {
-	case err == nil, errors.Is(err, errChanging):
-		return err
-	case errors.Is(err, slotmap.ErrLibrary): // clients see what follows the colon
-		_, text, _ := strings.Cut(err.Error(), slotmap.ErrLibrary.Error()+": ")
-		return replyError("ERR " + text)
-	case errors.Is(err, metaraft.ErrNoLeader):
-		return fmt.Errorf("ERR %w: start the nodes that are down; CLUSTER GROUPS lists the voters. "+
-			"If most of those are gone for good, see CLUSTER RECOVER", err)
-	}
-	return fmt.Errorf("ERR %w", err)
 }
 
 // AddSlots implements CLUSTER ADDSLOTS: it answers when the slots are this group's and,
@@ -221,7 +195,7 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	case target.Group == ad.topology.myGroup(m):
 		return nil
 	}
-	if masterOf(m.GroupOf(self)) == self {
+	if m.GroupOf(self).Master() == self {
 		if machine := ad.shard.machine(); m.Count(ad.topology.myGroup(m)) > 0 ||
 			machine != nil && (machine.Keys() > 0 || shardgroup.HasCompleteStage(machine)) {
 			return replyError(cluster.ErrReplicateFull)
@@ -276,15 +250,7 @@ func (ad *admin) passWitness(ctx context.Context, id slotmap.GroupID) error {
 // if all that are left are dead for good, the group can only go on with a new node.
 func mayHaveReplicas(m *slotmap.Map, n *slotmap.Node) bool {
 	g := m.Group(n.Group)
-	return g != nil && (masterOf(g) == n.ID || masterOf(g) == "")
-}
-
-// masterOf is the node that is shown as a group's master.
-func masterOf(g *slotmap.Group) slotmap.NodeID {
-	if g == nil {
-		return ""
-	}
-	return g.Leader
+	return g != nil && (g.Master() == n.ID || g.Master() == "")
 }
 
 // ChangeLibraries implements FUNCTION LOAD, DELETE, FLUSH and RESTORE.
@@ -313,7 +279,7 @@ func (ad *admin) Sleep(ctx context.Context, d time.Duration) {
 
 // SetActiveExpire implements server.Debugger.
 func (ad *admin) SetActiveExpire(on bool) {
-	if g := ad.shard.group.Load(); g != nil {
+	if g := ad.shard.member(); g != nil {
 		g.SetActiveExpire(on)
 	}
 }

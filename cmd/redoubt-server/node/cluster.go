@@ -24,13 +24,11 @@ const (
 	// saveMapInterval is the shortest time between two writes of the config file
 	// that only bring the map in it up to date.
 	saveMapInterval = time.Second
-	// leaveTimeout bounds the effort to leave a cluster in good order.
-	leaveTimeout = 3 * time.Second
 )
 
 // initialMap returns the map to use until the metadata group delivers one: the map in the config
 // file, or else that of a lone node.
-func (p *process) initialMap(r *identity.Record) (*slotmap.Map, error) {
+func initialMap(p *process, r *identity.Record) (*slotmap.Map, error) {
 	if len(r.Map) > 0 {
 		m, err := slotmap.Decode(r.Map)
 		if err != nil {
@@ -52,7 +50,7 @@ func singleNodeMap(r *identity.Record, self slotmap.Node) *slotmap.Map {
 // metaStore names the store of the metadata group that a map belongs to. Each cluster that this
 // node is in has one of its own, and another one each time that release 0.2.0 has rebuilt it.
 func metaStore(m *slotmap.Map) string {
-	name := metaPrefix + m.ClusterID
+	name := metaraft.StorePrefix + m.ClusterID
 	if group := m.MetaGroup(); group > 0 {
 		name += "." + strconv.FormatUint(group, 10)
 	}
@@ -63,12 +61,12 @@ func metaStore(m *slotmap.Map) string {
 // m. The store of a later rebuild of the same cluster is not stray: m may come from an old config
 // file that an operator has restored.
 func isStrayMeta(name string, m *slotmap.Map) bool {
-	own := metaPrefix + m.ClusterID
+	own := metaraft.StorePrefix + m.ClusterID
 	if later, ok := strings.CutPrefix(name, own+"."); ok {
 		group, err := strconv.ParseUint(later, 10, 64)
 		return err != nil || group < m.MetaGroup()
 	}
-	return strings.HasPrefix(name, metaPrefix) && (name != own || m.MetaGroup() > 0)
+	return strings.HasPrefix(name, metaraft.StorePrefix) && (name != own || m.MetaGroup() > 0)
 }
 
 // openMetaStore opens the store of a map's metadata group.
@@ -124,6 +122,13 @@ func (gs *groups) openMeta(m *slotmap.Map) error {
 	gs.topology.setMember(member)
 	gs.topology.showApplied(member)
 	return nil
+}
+
+// startMeta opens the metadata member at the node's start, unless a recovery has sealed it by now.
+func (gs *groups) startMeta(m *slotmap.Map) error {
+	gs.mu.lock()
+	defer gs.mu.unlock()
+	return gs.openMeta(m)
 }
 
 // closeMeta stops the metadata member, if there is one. The caller holds mu.
@@ -254,7 +259,7 @@ func (gs *groups) saveMapLoop() {
 			}
 			continue
 		}
-		gs.topology.saved.Store(saved)
+		gs.topology.noteSaved(saved)
 		if !gs.awaitMapChange(saved) {
 			return
 		}

@@ -44,7 +44,7 @@ func TestMapIsWrittenWhenThereIsSpace(t *testing.T) {
 	m := slotmap.NewMap(r.Cluster, slotmap.Node{ID: r.Node, Incarnation: r.Incarnation},
 		slotmap.Group{ID: r.Founding})
 	i := identity.New(s, r)
-	gs := &groups{process: &process{log: quiet}, identity: i, topology: newTopology(m, i, nil),
+	gs := &groups{process: &process{log: quiet}, identity: i, topology: newTopology(m, i, quiet, nil),
 		mu: newLock()}
 	s.full = true
 	if gs.trySaveMap() {

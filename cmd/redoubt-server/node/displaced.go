@@ -38,19 +38,19 @@ func (t *topology) doubtsAddress(n *slotmap.Node) bool {
 }
 
 // displacedLoop keeps Displaced up to date, until the node stops.
-func (ms *membership) displacedLoop() {
-	for sleep(ms.ctx, replica.UntilAligned(max(ms.nodeTimeout(), time.Second))) {
-		ms.topology.foreignAddrs.Store(new(ms.findForeignAddrs()))
+func (v *addresses) displacedLoop() {
+	for sleep(v.ctx, replica.UntilAligned(max(v.nodeTimeout(), time.Second))) {
+		v.topology.foreignAddrs.Store(new(v.findForeignAddrs()))
 	}
 }
 
 // findForeignAddrs returns the bus addresses of the displaced nodes.
-func (ms *membership) findForeignAddrs() (addrs []string) {
-	m := ms.topology.Map()
-	doubted := func(n *slotmap.Node) bool { return ms.topology.doubtsAddress(n) && getsClients(m, n) }
-	for _, n := range probeNodes(m, doubted, ms.askIfDisplaced) {
-		if !ms.topology.Displaced(n) {
-			ms.log.Warn("a node of another cluster has a peer's address: clients are not sent there",
+func (v *addresses) findForeignAddrs() (addrs []string) {
+	m := v.topology.Map()
+	doubted := func(n *slotmap.Node) bool { return v.topology.doubtsAddress(n) && getsClients(m, n) }
+	for _, n := range probeNodes(m, doubted, v.askIfDisplaced) {
+		if !v.topology.Displaced(n) {
+			v.log.Warn("a node of another cluster has a peer's address: clients are not sent there",
 				"peer", n.ID, "address", n.BusAddr())
 		}
 		addrs = append(addrs, n.BusAddr())
@@ -80,16 +80,16 @@ func probeNodes(m *slotmap.Map, chosen, probe func(*slotmap.Node) bool) (found [
 
 // getsClients reports whether CLUSTER SLOTS names a node.
 func getsClients(m *slotmap.Map, n *slotmap.Node) bool {
-	return m.Count(n.Group) > 0 && (!n.Failed || masterOf(m.Group(n.Group)) == n.ID)
+	return m.Count(n.Group) > 0 && (!n.Failed || m.Group(n.Group).Master() == n.ID)
 }
 
 // askIfDisplaced asks whether a node of another cluster is at a node's address.
-func (ms *membership) askIfDisplaced(n *slotmap.Node) bool {
-	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
+func (v *addresses) askIfDisplaced(n *slotmap.Node) bool {
+	ctx, cancel := context.WithTimeout(v.ctx, v.contactTimeout())
 	defer cancel()
-	foreign, err := ms.bus.IsForeign(ctx, n.BusAddr(), n.ServerID())
+	foreign, err := v.bus.IsForeign(ctx, n.BusAddr(), n.ServerID())
 	if err != nil { // the other cluster's node may only be slow, or restarting
-		return ms.topology.Displaced(n)
+		return v.topology.Displaced(n)
 	}
 	return foreign
 }
@@ -98,8 +98,37 @@ func (ms *membership) askIfDisplaced(n *slotmap.Node) bool {
 // joining that cluster lacks its key, but has the data that its map says. A cluster without slots
 // serves no keys, and is left in sight: some clients do not start if they cannot connect to every
 // master.
-func (ms *membership) isHarmless(cluster, serverID string) bool {
-	me := ms.identity.Record()
+func (v *addresses) isHarmless(cluster, serverID string) bool {
+	me := v.identity.Record()
 	joining := me.ServerID() == serverID && me.JoinCluster == cluster
-	return joining || ms.topology.Map().Assigned() == 0
+	return joining || v.topology.Map().Assigned() == 0
+}
+
+// AcceptsClients implements server.Topology; metaraft/agent/marked_masters.go tells the story.
+func (t *topology) AcceptsClients(n *slotmap.Node) bool {
+	accepting := t.accepting.Load()
+	return accepting != nil && slices.Contains(*accepting, n.ID)
+}
+
+// markedMastersLoop keeps AcceptsClients up to date, until the node stops.
+func (v *addresses) markedMastersLoop() {
+	for sleep(v.ctx, replica.UntilAligned(time.Second)) {
+		m := v.topology.Map()
+		marked := func(n *slotmap.Node) bool { return n.Failed && getsClients(m, n) }
+		var accepting []slotmap.NodeID
+		for _, n := range probeNodes(m, marked, v.reachesClientPort) {
+			accepting = append(accepting, n.ID)
+		}
+		v.topology.accepting.Store(&accepting)
+	}
+}
+
+func (v *addresses) reachesClientPort(n *slotmap.Node) bool {
+	ctx, cancel := context.WithTimeout(v.ctx, time.Second)
+	defer cancel()
+	c, err := v.dep.Bus.Dial(ctx, n.ClientAddr())
+	if err == nil {
+		_ = c.Close()
+	}
+	return err == nil
 }

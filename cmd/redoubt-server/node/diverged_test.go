@@ -116,7 +116,7 @@ func TestDivergedReplicaRejoins(t *testing.T) {
 			})
 		}
 		c.until("all vote", func() bool {
-			g := master.shard.group.Load()
+			g := master.shard.member()
 			return g.Replica().Configuration().Voters() == 3 && master.Unsettled() == ""
 		})
 		for i := range 100 {

@@ -9,11 +9,6 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// replyError is an error whose text is the reply that a client sees.
-type replyError string
-
-func (e replyError) Error() string { return string(e) }
-
 // codedError adds its code to an error of slotmap, so that decodeError can restore the error at the
 // other end of the bus.
 type codedError struct{ err error }
@@ -59,3 +54,9 @@ func decodeError(err error) error {
 	}
 	return err
 }
+
+// errRefused ends an attempt to join for good; the text says why.
+var errRefused error = refusedError{}
+
+// refuse returns errRefused with its reason.
+func refuse(why error) error { return fmt.Errorf("%w: %w", errRefused, why) }

@@ -29,8 +29,6 @@ const (
 	// lateNodePause is for how long no change waits for a node that has missed that time-out.
 	// Otherwise one silent node would delay every command of a series.
 	lateNodePause = time.Second
-	// savedPoll is how often awaitSaved looks.
-	savedPoll = time.Millisecond
 )
 
 // changeEverywhere commits a change, and waits until the nodes have it.
@@ -56,7 +54,7 @@ func (ad *admin) awaitEverywhere(ctx context.Context, m *slotmap.Map) {
 			continue
 		}
 		calls.Go(func() {
-			_, err := ad.membership.bus.Call(ctx, n.ServerID(), methodAwaitMap, version)
+			_, err := ad.bus.Call(ctx, n.ServerID(), methodAwaitMap, version)
 			if err != nil && !time.Now().Before(deadline) {
 				ad.late.add(n.ID)
 			}
@@ -67,10 +65,10 @@ func (ad *admin) awaitEverywhere(ctx context.Context, m *slotmap.Map) {
 }
 
 // serveAwaitMap answers methodAwaitMap.
-func (ms *membership) serveAwaitMap(
+func (n *Node) serveAwaitMap(
 	ctx context.Context, _ bus.Identity, body []byte,
 ) ([]byte, error) {
-	t := ms.topology
+	t := n.topology
 	version, err := strconv.ParseUint(string(body), 10, 64)
 	if err != nil {
 		return nil, err
@@ -84,24 +82,10 @@ func (ms *membership) serveAwaitMap(
 			return nil, ctx.Err()
 		}
 	}
-	if frontend := ms.frontend.Load(); frontend != nil {
+	if frontend := n.frontend.Load(); frontend != nil {
 		frontend.EnforceUsers(ctx)
 	}
 	return nil, t.awaitSaved(ctx)
-}
-
-// awaitSaved waits until the config file has the users and functions of the present map.
-func (t *topology) awaitSaved(ctx context.Context) error {
-	m := t.Map()
-	for {
-		s := t.saved.Load()
-		if s != nil && (s.ClusterID == m.ClusterID && s.Version >= m.Version || sameUsersAndCode(s, m)) {
-			return nil
-		}
-		if !sleep(ctx, savedPoll) {
-			return ctx.Err()
-		}
-	}
 }
 
 // lateNodes are the nodes that have missed everywhereTimeout within the last lateNodePause.

@@ -3,19 +3,15 @@ package node
 import (
 	"context"
 	"fmt"
-	"slices"
-	"time"
 
-	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/shardgroup"
-	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Failover implements CLUSTER FAILOVER: leadership is handed to this node.
 func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error {
-	g := ad.shard.group.Load()
+	g := ad.shard.member()
 	serves := g != nil && g.Leading() && g.Held() == 0
 	if mode == cluster.FailoverTakeover && !serves {
 		if hasMaster, err := ad.takeover(ctx); !hasMaster {
@@ -26,7 +22,7 @@ func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error 
 	if g == nil || serves {
 		return replyError(cluster.ErrFailoverMaster)
 	}
-	if mode == cluster.FailoverGraceful && ad.groups.awaitLeader(ctx, g) == ad.topology.Self() {
+	if mode == cluster.FailoverGraceful && ad.awaitLeader(ctx, g) == ad.topology.Self() {
 		if g.Replica().Stalled() { // Raft stands still, and names this node whoever leads by now
 			return errDiskStalled
 		}
@@ -70,7 +66,7 @@ func (ad *admin) requestTransfer(ctx context.Context, g *shardgroup.Group) error
 		asked := term
 		electing, cancel := context.WithTimeout(ctx, ad.groups.failoverTimeout())
 		ad.until(electing, func() bool {
-			if reopened := ad.shard.group.Load(); reopened != nil && reopened.ID() == g.ID() {
+			if reopened := ad.shard.member(); reopened != nil && reopened.ID() == g.ID() {
 				g = reopened
 			}
 			var now string
@@ -88,65 +84,10 @@ func (ad *admin) requestTransfer(ctx context.Context, g *shardgroup.Group) error
 
 // awaitLeader waits, for a node time-out at most, until this node knows who leads its group: right
 // after a failover the map may say so while nothing has come from the new leader yet.
-func (gs *groups) awaitLeader(ctx context.Context, g *shardgroup.Group) (leader slotmap.NodeID) {
-	gs.untilTimeout(ctx, func() bool {
+func (ad *admin) awaitLeader(ctx context.Context, g *shardgroup.Group) (leader slotmap.NodeID) {
+	ad.untilTimeout(ctx, func() bool {
 		leader = g.Leader()
-		return leader != "" && (leader != gs.topology.Self() || g.Leading())
+		return leader != "" && (leader != ad.topology.Self() || g.Leading())
 	})
 	return leader
-}
-
-// awaitMasterInMap waits a moment until the map names the present master of this node's group. ROLE
-// shows a failover before the map does, and commands that depend on roles go by the map.
-func (ms *membership) awaitMasterInMap(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
-	defer cancel()
-	ms.until(ctx, func() bool {
-		leader, group := ms.shard.knownLeader(), ms.topology.Map().GroupOf(ms.topology.Self())
-		return group == nil || !slices.Contains(group.Members, leader) || group.Leader == leader ||
-			ms.topology.MetaLeader() == ""
-	})
-}
-
-// failoverTimeout is how long a master may take to hand over, and its successor to be elected: five
-// seconds, as in Redis, or longer if the node time-out allows for slow disks and links.
-func (gs *groups) failoverTimeout() time.Duration { return max(5*time.Second, 3*gs.nodeTimeout()) }
-
-// handOver transfers leadership before a stop, so that no group has to wait for an election
-// time-out. It returns when the successors lead: they may need this node's votes, if another member
-// has just been started or is down.
-func (gs *groups) handOver(ctx context.Context) {
-	leading := func(g *shardgroup.Group) bool {
-		return g.Replica().IsLeader() && len(g.Replica().Configuration().Servers) > 1
-	}
-	for _, g := range gs.running(leading) {
-		if err := g.Transfer(ctx); err != nil {
-			gs.log.Info("no leadership was handed over: the other members elect a leader",
-				"group", g.ID(), "error", err)
-			continue
-		}
-		gs.awaitSuccessor(ctx, g.Replica())
-	}
-	gs.handOverMeta(ctx, gs.topology.metaMember())
-}
-
-func (gs *groups) handOverMeta(ctx context.Context, member *metaraft.Member) {
-	if member == nil || !member.IsLeader() || len(gs.topology.Map().Nodes()) < 2 {
-		return
-	}
-	if err := member.StepDown(ctx); err != nil {
-		gs.log.Info("no leadership was handed over: the other members elect a leader",
-			"group", "meta", "error", err)
-		return
-	}
-	gs.awaitSuccessor(ctx, member.Replica())
-}
-
-// awaitSuccessor waits, for a node time-out at most, until a member that has handed over knows the
-// new leader.
-func (gs *groups) awaitSuccessor(ctx context.Context, r *replica.Replica) {
-	gs.untilTimeout(ctx, func() bool {
-		leader, _ := r.Leader()
-		return leader != ""
-	})
 }

@@ -55,12 +55,12 @@ func (gs *groups) checkLinks() {
 // otherFollowers returns the live nodes that follow a master together with self.
 func otherFollowers(m *slotmap.Map, self slotmap.NodeID) (others []*slotmap.Node) {
 	for _, g := range m.Groups() {
-		if roleOf(m, self, g.ID) == roleNone || masterOf(g) == self {
+		if roleOf(m, self, g.ID) == roleNone || g.Master() == self {
 			continue
 		}
 		for _, id := range append(slices.Clone(g.Members), g.Witness) {
 			n := m.Node(id)
-			if n != nil && id != self && id != masterOf(g) && !n.Failed && !slices.Contains(others, n) {
+			if n != nil && id != self && id != g.Master() && !n.Failed && !slices.Contains(others, n) {
 				others = append(others, n)
 			}
 		}
@@ -71,11 +71,11 @@ func otherFollowers(m *slotmap.Map, self slotmap.NodeID) (others []*slotmap.Node
 // checkLink calls a node on a new connection, as an election would. A firewall may let the
 // connections pass that were made before its rule.
 func (gs *groups) checkLink(n *slotmap.Node) {
-	ctx, cancel := context.WithTimeout(gs.ctx, joinCallTimeout)
+	ctx, cancel := context.WithTimeout(gs.ctx, callTimeout)
 	defer cancel()
 	addr := gs.addresses.busAddr(n)
-	them, err := callForInfo(ctx, gs.bus.CallMember, addr, methodNodeInfo)
-	reached := them.Node == n.ID
+	id, err := gs.addresses.nodeAt(ctx, addr)
+	reached := id == n.ID
 	switch before := gs.links.note(n.ID, reached); {
 	case reached && before >= linkFailures:
 		gs.log.Info("the other follower is reached again", "peer", n.ID)
@@ -96,3 +96,6 @@ func (l *followerLinks) note(id slotmap.NodeID, reached bool) (before int) {
 	}
 	return before
 }
+
+// isUnreachable reports whether the latest calls to another follower have failed.
+func (gs *groups) isUnreachable(id slotmap.NodeID) bool { return gs.links.unreachable(id) }

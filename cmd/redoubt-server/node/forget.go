@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
-	"sync"
-	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
@@ -55,7 +52,7 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	}
 	ms.awaitMasterInMap(ctx)
 	m := ms.topology.Map()
-	if m.Node(id) == nil && ms.forgotten.node(id) != nil { // it may have joined again since
+	if m.Node(id) == nil && ms.topology.forgottenNode(id) != nil { // it may have joined again since
 		var err error
 		if m, err = ms.changeForClient(ctx, slotmap.NoChange()); err != nil {
 			return clientError(err)
@@ -64,11 +61,11 @@ func (ms *membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	switch {
 	case id == ms.topology.Self():
 		return replyError(cluster.ErrForgetSelf)
-	case m.Node(id) == nil && ms.forgotten.node(id) != nil:
+	case m.Node(id) == nil && ms.topology.forgottenNode(id) != nil:
 		return nil
 	case m.Node(id) == nil:
 		return fmt.Errorf("ERR Unknown node %s", id)
-	case masterOf(m.GroupOf(ms.topology.Self())) == id:
+	case m.GroupOf(ms.topology.Self()).Master() == id:
 		return replyError(cluster.ErrForgetMaster)
 	case isLastLiveMember(m, m.Node(id)), isLastFormerMember(m, m.Node(id)):
 		return errForgetLast
@@ -142,7 +139,7 @@ func isLastLiveMember(m *slotmap.Map, n *slotmap.Node) bool {
 
 // waitsToHandOver reports whether the master of a node's group is up, and is being forgotten.
 func waitsToHandOver(m *slotmap.Map, n *slotmap.Node) bool {
-	master := m.Node(masterOf(m.Group(n.Group)))
+	master := m.Node(m.Group(n.Group).Master())
 	return master != nil && master.Leaving && !master.Failed
 }
 
@@ -175,64 +172,6 @@ func (ms *membership) hasLeft(cluster, serverID string) bool {
 		slices.Contains(me.FormerIDs, serverID)
 }
 
-// forgetRepeatLimit is how long a repeated CLUSTER FORGET of the same node is answered OK:
-// redis-cli sends it to every node of the cluster.
-const forgetRepeatLimit = 60 * time.Second
-
-// forgotten are the nodes that left the map a short while ago. Groups may still need their votes
-// for the change of configuration that removes them.
-type forgotten struct {
-	log   *slog.Logger
-	mu    sync.Mutex // guards nodes
-	nodes map[slotmap.NodeID]formerNode
-}
-
-// formerNode is a node as the map had it last.
-type formerNode struct {
-	*slotmap.Node
-	at time.Time
-}
-
-// watch records the nodes that leave the map, so that FORGET can be repeated on any node. It also
-// warns when the cluster becomes a single group of two.
-func (f *forgotten) watch(before, now *slotmap.Map) {
-	if twoNodesOneGroup(now) && !twoNodesOneGroup(before) {
-		f.log.Warn("a group of two has no third node for a witness: its writes wait for both members, " +
-			"and the loss of either stops it")
-	}
-	for _, node := range before.Nodes() {
-		if now.Node(node.ID) == nil {
-			f.add(node)
-		}
-	}
-}
-
-func (f *forgotten) add(n *slotmap.Node) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.nodes == nil {
-		f.nodes = make(map[slotmap.NodeID]formerNode)
-	}
-	f.nodes[n.ID] = formerNode{n, time.Now()}
-}
-
-// node is a node that has left, nil if none has that id.
-func (f *forgotten) node(id slotmap.NodeID) *slotmap.Node {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for id, d := range f.nodes {
-		if time.Since(d.at) > forgetRepeatLimit {
-			delete(f.nodes, id)
-		}
-	}
-	return f.nodes[id].Node
-}
-
-// twoNodesOneGroup reports whether a cluster of two nodes has them in one group.
-func twoNodesOneGroup(m *slotmap.Map) bool {
-	return len(m.Nodes()) == 2 && len(m.Groups()) == 1
-}
-
 // methodRemoved is how a node of release 0.2.0 asks, during RESET, whether it has been removed.
 const methodRemoved = "node.released"
 
@@ -253,4 +192,16 @@ func (ms *membership) serveRemoved(
 		return nil, metaraft.ErrNoLeader
 	}
 	return []byte("yes"), nil
+}
+
+// awaitMasterInMap waits a moment until the map names the present master of this node's group. ROLE
+// shows a failover before the map does, and commands that depend on roles go by the map.
+func (ms *membership) awaitMasterInMap(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	ms.until(ctx, func() bool {
+		leader, group := ms.own.knownLeader(), ms.topology.Map().GroupOf(ms.topology.Self())
+		return group == nil || !slices.Contains(group.Members, leader) || group.Leader == leader ||
+			ms.topology.MetaLeader() == ""
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -13,7 +14,7 @@ import (
 // the client.
 func (ms *membership) giveBack(ctx context.Context, m *slotmap.Map, ranges []slotmap.Range) error {
 	mine := ms.topology.myGroup(m)
-	if ms.shard.hasMissedSteps(ctx, mine) {
+	if ms.own.hasMissedSteps(ctx, mine) {
 		return errMissedSteps
 	}
 	begun, err := ms.changeForClient(ctx, m.GiveBack(mine, ranges))
@@ -55,3 +56,9 @@ func handoversEnded(begun, now *slotmap.Map, ranges []slotmap.Range) bool {
 	}
 	return true
 }
+
+// Refusals of giveBack.
+var (
+	errSlotsInUse  = replyError("ERR some of these slots have keys: delete them first")
+	errMissedSteps = replyError("ERR " + shardgroup.ErrMissedSteps.Error())
+)

@@ -12,7 +12,6 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
-	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -27,7 +26,6 @@ import (
 // its store is removed (stores.go).
 
 const (
-	metaPrefix = metaraft.StorePrefix
 	// unsettledInterval is how often reconcile runs while it has work left, for example while a
 	// member that the map no longer lists waits for its removal from Raft's configuration.
 	unsettledInterval = 300 * time.Millisecond
@@ -99,7 +97,7 @@ type groups struct {
 	identity  *identity.Identity
 	topology  *topology
 	addresses *addresses
-	shard     *shard
+	own       *ownGroup
 	table     *command.Table
 	stats     *fsm.Stats  // of all machines that were ever open
 	events    *fsm.Events // likewise
@@ -127,6 +125,22 @@ type groups struct {
 
 	sealed    map[slotmap.GroupID]sealedGroup // see sealed.go
 	undeleted map[memberKey]identity.Proof    // stores that wait for space to be removed
+}
+
+// newGroups returns an agent that runs no member yet.
+func newGroups(
+	p *process, i *identity.Identity, t *topology, v *addresses, table *command.Table,
+) *groups {
+	events := &fsm.Events{}
+	gs := &groups{
+		undeleted: make(map[memberKey]identity.Proof),
+		process:   p, identity: i, topology: t, addresses: v,
+		own: &ownGroup{events: events, topology: t}, table: table, stats: &fsm.Stats{}, events: events, mu: newLock(),
+		open: make(map[memberKey]*shardgroup.Group), shelved: make(map[memberKey]bool),
+		retryAt: make(retryTimes), sealed: make(map[slotmap.GroupID]sealedGroup),
+	}
+	gs.rules.Store(memoryRules(&p.config.Load().Memory))
+	return gs
 }
 
 // close stops all members for good.
@@ -179,7 +193,7 @@ func (gs *groups) reconcile() (settled bool) {
 		return false
 	}
 	if resetting || m.Node(me.Node) == nil {
-		if gs.changing.on.Load() {
+		if gs.changing.isOn() {
 			return false // RESET is removing the data
 		}
 		if !gs.lacksSpace {
@@ -544,7 +558,7 @@ func (gs *groups) stopGroup(s memberKey) {
 	g := gs.open[s]
 	delete(gs.open, s)
 	gs.openChanged()
-	gs.shard.drop(g)
+	gs.own.drop(g)
 	if err := g.Close(); err != nil {
 		gs.log.Warn("closing a group", "group", s.group, "error", err)
 	}
@@ -553,7 +567,7 @@ func (gs *groups) stopGroup(s memberKey) {
 // useOwnGroup points the frontend to this node's data group. The caller holds mu.
 func (gs *groups) useOwnGroup(m *slotmap.Map) {
 	if me := m.Node(gs.identity.Record().Node); me != nil {
-		gs.shard.setGroup(gs.open[memberKey{me.Group, roleData, generationOf(m, me.Group)}])
+		gs.own.setGroup(gs.open[memberKey{me.Group, roleData, generationOf(m, me.Group)}])
 	}
 }
 
@@ -562,7 +576,7 @@ func (gs *groups) useOwnGroup(m *slotmap.Map) {
 func (gs *groups) ownMember() *shardgroup.Group {
 	gs.mu.lock()
 	defer gs.mu.unlock()
-	return gs.shard.group.Load()
+	return gs.own.member()
 }
 
 // databases returns how many databases clients may use.
@@ -581,3 +595,10 @@ func (gs *groups) nodeLimits() keyspace.NodeLimits {
 
 // crossSlots reports whether the keys of a command may be in several slots of one group.
 func (gs *groups) crossSlots() bool { return gs.config.Load().Cluster.AllowCrossSlot }
+
+// noteGenerations shows a map to the members that run here, before clients see it.
+func (gs *groups) noteGenerations(m *slotmap.Map) {
+	for _, g := range gs.runningNow() {
+		g.NoteGeneration(m)
+	}
+}

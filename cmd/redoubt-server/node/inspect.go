@@ -9,6 +9,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/metaraft/recovery"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
@@ -22,11 +23,13 @@ import (
 // inspector shows what runs inside this node.
 type inspector struct {
 	*process
-	topology *topology
-	shard    *shard
-	groups   *groups
-	saves    *saves
-	waits    [measures]replicaWaits
+	identity  *identity.Identity
+	topology  *topology
+	addresses *addresses
+	shard     *shard
+	groups    *groups
+	saves     *saves
+	waits     [measures]replicaWaits
 }
 
 var _ server.Inspector = (*inspector)(nil)
@@ -52,7 +55,7 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 		out = append(out, status)
 	}
 	own := in.topology.myGroup(m)
-	if g := m.Group(own); g != nil && g.Recovery != nil && in.shard.group.Load() == nil {
+	if g := m.Group(own); g != nil && g.Recovery != nil && in.shard.member() == nil {
 		out = append(out, cluster.GroupStatus{
 			Kind: cluster.GroupData, ID: own, State: "sealed", Pending: recovery.Advice(m, g),
 		})
@@ -76,7 +79,7 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 			others = append(others, in.statusOf(g.Replica(), cluster.GroupWitness, g.ID(), m))
 		}
 	}
-	if in.groups.addresses.awaitsPeer() { // the cause of whatever else is pending
+	if in.addresses.awaitsPeer() { // the cause of whatever else is pending
 		for i := range out {
 			out[i].Pending = whyNoPeer
 		}
@@ -107,7 +110,7 @@ func (in *inspector) statusOf(
 		member := cluster.MemberStatus{Node: node, ServerID: srv.ID, Voter: srv.Voter,
 			LastContact: -1}
 		member.Witness = slotmap.IsWitnessID(srv.ID)
-		member.Unreachable = in.groups.links.unreachable(node)
+		member.Unreachable = in.groups.isUnreachable(node)
 		if p, ok := progress[srv.ID]; ok {
 			member.Matched = p.Matched
 			if !p.LastContact.IsZero() {
@@ -143,7 +146,7 @@ func (in *inspector) Verify(ctx context.Context) ([]cluster.VerifyResult, error)
 		}
 		digests, err := in.verifyGroup(ctx, m, g)
 		if err != nil {
-			out = append(out, cluster.VerifyResult{Group: g.ID, Node: masterOf(g),
+			out = append(out, cluster.VerifyResult{Group: g.ID, Node: g.Master(),
 				Err: err.Error()})
 			continue
 		}
@@ -162,10 +165,10 @@ func (in *inspector) Verify(ctx context.Context) ([]cluster.VerifyResult, error)
 func (in *inspector) verifyGroup(
 	ctx context.Context, m *slotmap.Map, g *slotmap.Group,
 ) ([]verify.Digest, error) {
-	if own := in.shard.group.Load(); own != nil && own.ID() == g.ID && own.Leading() {
+	if own := in.shard.member(); own != nil && own.ID() == g.ID && own.Leading() {
 		return own.Verify(ctx)
 	}
-	leader := m.Node(masterOf(g))
+	leader := m.Node(g.Master())
 	if leader == nil {
 		return nil, fmt.Errorf("the group has no leader")
 	}
@@ -247,7 +250,7 @@ func (d dataInspector) KeysInSlot(database uint32, slot uint16, count int) [][]b
 }
 
 func (d dataInspector) Loading() bool {
-	g := d.shard.group.Load()
+	g := d.shard.member()
 	return g != nil && !g.HasCaughtUp() && d.shard.shownAsMaster(g) &&
 		d.topology.Map().Count(g.ID()) > 0
 }
@@ -259,7 +262,7 @@ func serves(m *fsm.Machine, slot uint16) bool {
 
 func (d dataInspector) Replication() cluster.ReplicationStatus {
 	var s cluster.ReplicationStatus
-	g := d.shard.group.Load()
+	g := d.shard.member()
 	if g == nil {
 		return s
 	}
@@ -269,7 +272,7 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 	s.Offset = r.AppliedIndex()
 	// A new member gets its vote when it has the data. Operators' scripts poll these fields to wait
 	// for that.
-	own, _ := r.Configuration().Find(d.groups.identity.Record().ServerID())
+	own, _ := r.Configuration().Find(d.identity.Record().ServerID())
 	s.Syncing = !s.Leading && (s.Offset == 0 || !own.Voter || r.Installing())
 	wasUp := g.HasCaughtUp() && !s.Syncing &&
 		(d.shard.shownUp.Load() == g.Proposer() || !awaitsWitness(m, g))
@@ -319,7 +322,7 @@ func (in *inspector) groupPending() string {
 	if me == nil {
 		return "this node is not in its map"
 	}
-	g := in.shard.group.Load()
+	g := in.shard.member()
 	if g == nil || g.ID() != me.Group {
 		return "its group does not run"
 	}

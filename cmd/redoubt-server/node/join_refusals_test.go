@@ -31,7 +31,7 @@ func pairAndGuest(t *testing.T) (member, guest *Node) {
 // MEET reports a refusal that lasts, whichever of the two nodes gets the command.
 func TestMeetReportsLastingRefusals(t *testing.T) {
 	change := func(n *Node, c slotmap.Change) error {
-		_, err := n.topology.Change(n.membership.ctx, c)
+		_, err := n.topology.Change(n.ctx, c)
 		return err
 	}
 	library := func(code slotmap.Text) slotmap.Change {

@@ -17,16 +17,6 @@ import (
 // two nodes that are alone, the one with the lower level moves. A node keeps its level while it
 // does not know whether a cluster has added it: that cluster cannot rise before the join has ended.
 
-// Behind implements cluster.Topology.
-func (t *topology) Behind() (ids []slotmap.NodeID) {
-	if member := t.metaMember(); member != nil {
-		for _, b := range member.Behind() {
-			ids = append(ids, b.Node)
-		}
-	}
-	return ids
-}
-
 // levelWillRise reports whether a node is alone, and its level is about to rise by itself.
 func levelWillRise(m *slotmap.Map, newest slotmap.Level) bool {
 	return len(m.Nodes()) == 1 && m.Rises(newest)

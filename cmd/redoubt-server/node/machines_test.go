@@ -189,8 +189,8 @@ func TestResetThatDoesNotHearOfItsLeaving(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		c.network.Delay(machineOf(leader+1), machineOf(leader), 50*time.Millisecond)
 		member := leaves.topology.metaMember().Replica()
-		last := member.LastIndex()
-		c.refusesReset(leaves, func() bool { return member.LastIndex() > last },
+		last := member.LastIndex() // RESET commits an empty change first
+		c.refusesReset(leaves, func() bool { return member.LastIndex() > last+1 },
 			func() { c.network.Cut(machineOf(leader), machineOf(leader+1)) })
 		if err := leaves.membership.Reset(t.Context(), false); !errors.Is(err, ErrCannotLeave) {
 			t.Errorf("RESET once more: %v", err)

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -32,54 +31,28 @@ const (
 	transferPause = 5 * time.Second
 )
 
-// AcceptsClients implements server.Topology.
-func (t *topology) AcceptsClients(n *slotmap.Node) bool {
-	accepting := t.accepting.Load()
-	return accepting != nil && slices.Contains(*accepting, n.ID)
-}
-
-// markedMastersLoop keeps AcceptsClients up to date, until the node stops.
-func (ms *membership) markedMastersLoop() {
-	for sleep(ms.ctx, replica.UntilAligned(time.Second)) {
-		m := ms.topology.Map()
-		marked := func(n *slotmap.Node) bool { return n.Failed && getsClients(m, n) }
-		var accepting []slotmap.NodeID
-		for _, n := range probeNodes(m, marked, ms.reachesClientPort) {
-			accepting = append(accepting, n.ID)
-		}
-		ms.topology.accepting.Store(&accepting)
-	}
-}
-
-func (ms *membership) reachesClientPort(n *slotmap.Node) bool {
-	ctx, cancel := context.WithTimeout(ms.ctx, time.Second)
-	defer cancel()
-	c, err := ms.dep.Bus.Dial(ctx, n.ClientAddr())
-	if err == nil {
-		_ = c.Close()
-	}
-	return err == nil
-}
+// handleCalls registers what the agent answers on the bus.
+func (gs *groups) handleCalls() { gs.bus.Handle(methodShouldLead, gs.serveShouldLead) }
 
 // ownMarkLoop checks whether clients reach this node while it is a marked master.
-func (ms *membership) ownMarkLoop() {
-	for pause := time.Second; sleep(ms.ctx, replica.UntilAligned(pause)); {
+func (gs *groups) ownMarkLoop() {
+	for pause := time.Second; sleep(gs.ctx, replica.UntilAligned(pause)); {
 		pause = time.Second
-		m, g := ms.topology.Map(), ms.shard.group.Load()
-		if me := m.Node(ms.topology.Self()); me != nil && me.Failed && g != nil && g.Leading() {
-			ms.handOverIfUnreachable(m, g)
+		m, g := gs.topology.Map(), gs.own.member()
+		if me := m.Node(gs.topology.Self()); me != nil && me.Failed && g != nil && g.Leading() {
+			gs.handOverIfUnreachable(m, g)
 			pause = transferPause
 		}
 	}
 }
 
 // handOverIfUnreachable hands over to the most advanced replica that says it should lead.
-func (ms *membership) handOverIfUnreachable(m *slotmap.Map, g *shardgroup.Group) {
+func (gs *groups) handOverIfUnreachable(m *slotmap.Map, g *shardgroup.Group) {
 	other := func(n *slotmap.Node) bool { return n.Group == g.ID() && !n.Failed }
 	successors := probeNodes(m, other, func(n *slotmap.Node) bool {
-		ctx, cancel := context.WithTimeout(ms.ctx, 3*ms.contactTimeout()) // the call, and two dials
+		ctx, cancel := context.WithTimeout(gs.ctx, 3*gs.contactTimeout()) // the call, and two dials
 		defer cancel()
-		answer, _ := ms.bus.Call(ctx, n.ServerID(), methodShouldLead, nil)
+		answer, _ := gs.bus.Call(ctx, n.ServerID(), methodShouldLead, nil)
 		return string(answer) == shouldLead
 	})
 	if len(successors) == 0 {
@@ -89,25 +62,25 @@ func (ms *membership) handOverIfUnreachable(m *slotmap.Map, g *shardgroup.Group)
 	for _, n := range successors {
 		to = append(to, n.ID)
 	}
-	ms.log.Warn("neither this master's bus port nor its client port is reached: handing over. "+
+	gs.log.Warn("neither this master's bus port nor its client port is reached: handing over. "+
 		"Check bind, cluster-announce-ip and firewalls", "to", to)
-	ctx, cancel := context.WithTimeout(ms.ctx, ms.groups.failoverTimeout())
+	ctx, cancel := context.WithTimeout(gs.ctx, gs.failoverTimeout())
 	defer cancel()
 	if err := g.Transfer(ctx, to...); err != nil {
-		ms.log.Warn("handing over failed", "to", to, "error", err)
+		gs.log.Warn("handing over failed", "to", to, "error", err)
 	}
 }
 
 // serveShouldLead says yes if this node cannot reach the caller's client port, and could be
 // elected.
-func (ms *membership) serveShouldLead(
+func (gs *groups) serveShouldLead(
 	ctx context.Context, from bus.Identity, _ []byte,
 ) ([]byte, error) {
-	master, g := ms.topology.Map().ByServerID(from.ServerID()), ms.shard.group.Load()
-	if master == nil || g == nil || ms.reachesClientPort(master) {
+	master, g := gs.topology.Map().ByServerID(from.ServerID()), gs.own.member()
+	if master == nil || g == nil || gs.addresses.reachesClientPort(master) {
 		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, ms.contactTimeout())
+	ctx, cancel := context.WithTimeout(ctx, gs.contactTimeout())
 	defer cancel()
 	if !g.CouldBeElected(ctx) {
 		return nil, nil

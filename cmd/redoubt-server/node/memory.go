@@ -11,7 +11,7 @@ import (
 // useMemory lets the directives about memory take effect on the members that run here.
 func (gs *groups) useMemory(m *config.Memory) {
 	gs.rules.Store(memoryRules(m))
-	if now := gs.shard.machine(); now != nil && m.Max > 0 && now.Bytes() > gs.rules.Load().Max {
+	if now := gs.own.machine(); now != nil && m.Max > 0 && now.Bytes() > gs.rules.Load().Max {
 		gs.log.Warn("the keys take more than maxmemory: some are evicted, or writes refused",
 			"bytes", now.Bytes(), "maxmemory", m.Max, "policy", m.Policy)
 	}

@@ -86,7 +86,7 @@ func (ad *admin) AwaitMigration(ctx context.Context, id string) (slotmap.Migrati
 
 // MigrationProgress implements cluster.MigrationAdmin.
 func (ad *admin) MigrationProgress(id string) (p cluster.MigrationProgress, ok bool) {
-	g := ad.shard.group.Load()
+	g := ad.shard.member()
 	if g == nil {
 		return p, false
 	}

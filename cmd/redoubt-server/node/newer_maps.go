@@ -96,17 +96,6 @@ func sameUsers(a, b *slotmap.Map) bool {
 	return a.UsersAt() == b.UsersAt() && slices.EqualFunc(a.Users(), b.Users(), same)
 }
 
-// sameUsersAndCode reports whether two maps have the same users and functions.
-func sameUsersAndCode(a, b *slotmap.Map) bool {
-	return slices.Equal(a.Users(), b.Users()) && sameLibraries(a, b)
-}
-
-// sameLibraries reports whether two maps have the same functions.
-func sameLibraries(a, b *slotmap.Map) bool {
-	return slices.EqualFunc(a.Libraries(), b.Libraries(),
-		func(a, b slotmap.Library) bool { return a.Code == b.Code })
-}
-
 // hashLibraries lets another node tell whether it has the same functions.
 func hashLibraries(m *slotmap.Map) string {
 	h := sha256.New()
@@ -137,7 +126,7 @@ func (ms *membership) newerMapLoop() {
 			continue
 		}
 		alone := len(ms.topology.Map().Nodes()) < 2
-		if member == nil || member.Leader() != "" && (alone || !ms.shard.leaderUnknown()) {
+		if member == nil || member.Leader() != "" && (alone || !ms.own.leaderUnknown()) {
 			leaderless = 0
 			continue
 		}
@@ -186,19 +175,6 @@ func (ms *membership) askContactForMap(addr string) {
 	forgotten := m.Node(me.Node) == nil && !m.LacksVersion(version)
 	if forgotten || m.ByServerID(me.ServerID()) != nil {
 		ms.topology.show(m)
-	}
-}
-
-// showApplied makes the map that a former process has applied the current one, if the config file
-// has an older one. The older map may still accept revoked passwords, or lack the nodes whose votes
-// this one needs. It may also list a member whose store was removed since, which would begin empty
-// and might follow a deposed leader.
-func (t *topology) showApplied(member *metaraft.Member) {
-	if member.MaxAppliedVersion() <= t.Map().Version {
-		return
-	}
-	if _, committed := member.Latest(); committed != nil {
-		t.show(committed)
 	}
 }
 
@@ -255,7 +231,7 @@ func (ms *membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 // askForMetaLeader notes if a peer knows a metadata leader, while this node knows neither that one
 // nor its own group's. See shard.unreachableLeader.
 func (ms *membership) askForMetaLeader(peer *slotmap.Node) {
-	if ms.topology.MetaLeader() != "" || !ms.shard.leaderUnknown() {
+	if ms.topology.MetaLeader() != "" || !ms.own.leaderUnknown() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ms.ctx, ms.contactTimeout())
@@ -263,7 +239,7 @@ func (ms *membership) askForMetaLeader(peer *slotmap.Node) {
 	addr := ms.addresses.busAddr(peer)
 	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: positionOnly})
 	if err == nil && state.Leader != "" {
-		ms.topology.checkedAt.Store(new(time.Now()))
+		ms.topology.notePeerKnowsLeader()
 	}
 }
 

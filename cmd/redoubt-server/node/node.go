@@ -40,52 +40,18 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net"
+	"sync/atomic"
 	"time"
 
-	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/lua"
 	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/metaraft/recovery"
-	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
-	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
-	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
-
-// Deps is what a node takes from the world around it.
-type Deps struct {
-	Storage persistence.Storage // owned by the node from Start on
-	Bus     bus.Network
-	Listen  func(addr string) (net.Listener, error) // for clients
-	Logger  *slog.Logger
-	Clock   func() int64 // the wall clock in ms since 1970, nil: the machine's
-
-	LeaseClock func() time.Time // for simulations: see replica.Deps
-
-	// AwaitGC waits while the process collects garbage; migrations call it between their pieces. If
-	// it is nil they do not wait, which suits simulations: a collection may take any amount of
-	// virtual time.
-	AwaitGC func(context.Context)
-
-	// CountLong, if set, is called with 1 before a long command, and with -1 after it.
-	CountLong func(more int)
-
-	// Newest is for tests: the highest level that this node knows, as if its build were older; 0:
-	// all that the build knows.
-	Newest slotmap.Level
-
-	// Applying is for tests: it is called before a data member of this node applies an entry, and
-	// may end the node.
-	Applying func(entry []byte)
-
-	// Probe is for tests: it takes part in the migrations from and to this node's group.
-	Probe migrate.Probe
-}
 
 // Node is one running Redoubt process.
 type Node struct {
@@ -102,6 +68,7 @@ type Node struct {
 	inspector  *inspector
 	peers      *peers
 	server     *server.Server
+	frontend   atomic.Pointer[server.Server] // server, once it knows the users
 }
 
 // Start makes a node of its parts and brings it up. Errors of what the operator
@@ -150,9 +117,9 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	n.wg.Go(func() { n.admin.recovery.Run(n.ctx) })
 	n.wg.Go(n.groups.saveMapLoop)
 	n.wg.Go(n.membership.newerMapLoop)
-	n.wg.Go(n.membership.displacedLoop)
-	n.wg.Go(n.membership.markedMastersLoop)
-	n.wg.Go(n.membership.ownMarkLoop)
+	n.wg.Go(n.addresses.displacedLoop)
+	n.wg.Go(n.addresses.markedMastersLoop)
+	n.wg.Go(n.groups.ownMarkLoop)
 	n.wg.Go(n.saves.pointsLoop)
 	n.membership.resume()
 	return n, nil
@@ -177,41 +144,22 @@ func compose(p *process, table *command.Table) (*Node, error) {
 		return nil, fmt.Errorf("%s: %w", p.config.Load().Cluster.ConfigFile, err)
 	}
 	n, r := &Node{process: p, identity: id}, id.Record()
-	m, err := p.initialMap(r)
+	m, err := initialMap(p, r)
 	if err != nil {
 		return nil, err
 	}
-	sleep, forgotten := newDebugSleep(), &forgotten{log: p.log}
-	n.topology = newTopology(m, n.identity, func(before, now *slotmap.Map) {
-		forgotten.watch(before, now)
-		for _, g := range n.groups.runningNow() {
-			g.NoteGeneration(now)
-		}
-	})
-	n.topology.blocked = r.JoinCluster != "" // until it is known where this node belongs
-	n.addresses = &addresses{process: p, identity: n.identity, topology: n.topology,
-		forgotten: forgotten}
-	if err := n.addresses.loadStamps(); err != nil {
+	n.topology = newTopology(m, id, p.log, func(now *slotmap.Map) { n.groups.noteGenerations(now) })
+	if n.addresses, err = newAddresses(p, id, n.topology); err != nil {
 		return nil, err
 	}
-	events := &fsm.Events{}
+	n.groups = newGroups(p, id, n.topology, n.addresses, table)
+	sleep := newDebugSleep()
 	n.shard = &shard{
-		stale: p.staleReplicaReads, sleep: sleep, events: events, topology: n.topology,
+		ownGroup: n.groups.own, stale: p.staleReplicaReads, sleep: sleep, topology: n.topology,
 		nodeTimeout: p.nodeTimeout, awaits: n.addresses.awaitsPeer,
 	}
-	n.groups = &groups{
-		undeleted: make(map[memberKey]identity.Proof),
-		process:   p, identity: n.identity, topology: n.topology, addresses: n.addresses,
-		shard: n.shard, table: table, stats: &fsm.Stats{}, events: events, mu: newLock(),
-		open: make(map[memberKey]*shardgroup.Group), shelved: make(map[memberKey]bool),
-		retryAt: make(retryTimes), sealed: make(map[slotmap.GroupID]sealedGroup),
-	}
-	n.groups.rules.Store(memoryRules(&p.config.Load().Memory))
 	n.saves = &saves{process: p, shard: n.shard}
-	n.membership = &membership{
-		process: p, identity: n.identity, topology: n.topology, addresses: n.addresses,
-		shard: n.shard, groups: n.groups, forgotten: forgotten,
-	}
+	n.membership = newMembership(p, id, n.topology, n.addresses, n.groups, n.frontend.Load)
 	n.seeds = recovery.NewSeeds(recovery.SeedDeps{
 		Identity: n.identity, Storage: p.dep.Storage, Table: table, Room: p.diskRoom,
 		Engine:     func() string { return p.config.Load().Raft.LogEngine },
@@ -221,17 +169,19 @@ func compose(p *process, table *command.Table) (*Node, error) {
 		process: p, topology: n.topology, shard: n.shard, groups: n.groups, saves: n.saves,
 		membership: n.membership, sleep: sleep,
 		whole: recovery.NewCluster(recovery.ClusterDeps{
-			Identity: n.identity, Members: sealing{n.groups}, Seeds: n.seeds, Map: n.topology.Map,
+			Identity: n.identity, Members: n.groups.sealing(), Seeds: n.seeds, Map: n.topology.Map,
 			Meta: n.topology.metaMember, BusAddr: n.addresses.busAddr, NodeTimeout: p.nodeTimeout,
 			Stop: n.stopAsLost, Logger: p.log,
 		}),
 		recovery: recovery.NewGroup(recovery.GroupDeps{
-			Topology: n.topology, Seeds: n.seeds, Member: n.shard.group.Load, Newest: p.newest,
+			Topology: n.topology, Seeds: n.seeds, Member: n.shard.member, Newest: p.newest,
 			NodeTimeout: p.nodeTimeout, Logger: p.log,
 		}),
 	}
-	n.inspector = &inspector{process: p, topology: n.topology, shard: n.shard, groups: n.groups,
-		saves: n.saves}
+	n.inspector = &inspector{
+		process: p, identity: id, topology: n.topology, addresses: n.addresses, shard: n.shard,
+		groups: n.groups, saves: n.saves,
+	}
 	n.peers = &peers{
 		process: p, topology: n.topology, id: rand.Uint64(), queues: make(map[string]*queue),
 	}
@@ -244,10 +194,10 @@ func (n *Node) startCluster() (greeted bool, err error) {
 	b, err := bus.Open(bus.Deps{
 		Network: sleepingNetwork{n.dep.Bus, n.admin.sleep}, Logger: n.log,
 		Self: n.identity.OnBus, Resolve: n.addresses.resolve, Admit: n.topology.admit,
-		Key: n.identity.Key, Password: n.password, AdmitStranger: n.admitStranger,
+		Key: n.identity.Key, Password: n.password, AdmitStranger: n.membership.admitStranger,
 		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
-		Stamps: n.addresses.stamps, Files: n.config.Load().ReservedFiles(),
-		Harmless: n.membership.isHarmless, HasLeft: n.membership.hasLeft,
+		Stamps: n.addresses.shownStamps(), Files: n.config.Load().ReservedFiles(),
+		Harmless: n.addresses.isHarmless, HasLeft: n.membership.hasLeft,
 		Succeeds:    func(id string) bool { return n.topology.Map().Succeeds(id) },
 		OnRecovered: n.admin.whole.OnRecovered,
 	})
@@ -255,10 +205,13 @@ func (n *Node) startCluster() (greeted bool, err error) {
 		return false, fmt.Errorf("opening the cluster bus: %w", err)
 	}
 	n.bus = b
+	n.addresses.handleCalls()
+	n.groups.handleCalls()
 	n.membership.handleCalls()
 	n.seeds.Handle(b)
 	n.admin.recovery.Handle(b)
 	n.admin.whole.Handle(b)
+	b.Handle(methodAwaitMap, n.serveAwaitMap)
 	if err := n.ports.Open(n.config.Load().Cluster.BusPort, b.Listen); err != nil {
 		return false, fmt.Errorf("opening the cluster bus: %w", err)
 	}
@@ -269,8 +222,6 @@ func (n *Node) startCluster() (greeted bool, err error) {
 		return false, err
 	}
 	n.wg.Go(func() { n.admin.whole.Run(n.ctx) })
-	n.groups.mu.lock() // a recovery may seal the node by now
-	defer n.groups.mu.unlock()
 	return greeted, n.groups.openMeta(n.topology.Map())
 }
 
@@ -293,24 +244,14 @@ type administration struct {
 	*addresses
 }
 
-var (
-	_ server.Admin       = administration{}
-	_ server.Announcer   = administration{}
-	_ server.ConfigFile  = administration{}
-	_ server.DataWriter  = administration{}
-	_ server.Debugger    = administration{}
-	_ server.UserChanger = administration{}
-	_ server.UserFile    = administration{}
-
-	_ server.LibraryChanger = administration{}
-)
+var _ server.Admin = administration{}
 
 // startFrontend opens the client port last, when everything that it needs is running.
 func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 	s, err := server.New(server.Deps{
 		Config: n.config, Topology: n.topology, Shard: n.shard, Inspect: n.inspector,
 		Admin: administration{n.membership, n.admin, n.saves, n.addresses},
-		Peers: n.peers, Events: n.shard.events,
+		Peers: n.peers, Events: n.groups.events,
 		Specs: specs, Scripts: engine, Log: n.log,
 		Databases: n.groups.databases, CrossSlots: n.groups.crossSlots, Dial: n.dep.Bus.Dial,
 		Time:      n.shard.trustedTime,
@@ -323,7 +264,7 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 	mapKnown := make(chan struct{})
 	learnMap := func() {
 		n.membership.fetchMapAtStart()
-		n.membership.frontend.Store(s)
+		n.frontend.Store(s)
 		close(mapKnown)
 	}
 	if len(n.topology.Map().Nodes()) < 2 {
@@ -388,7 +329,7 @@ const writesGrace = time.Second
 func (n *Node) shutdown() {
 	n.cancel()
 	n.end()
-	if g := n.shard.group.Load(); g != nil {
+	if g := n.shard.member(); g != nil {
 		g.EndScripts()
 		defer time.AfterFunc(writesGrace, g.EndRequests).Stop()
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
 	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -275,4 +276,13 @@ func (v *addresses) checkReachable(peers ...string) error {
 	}
 	return fmt.Errorf("this node is known as %s, which another machine cannot call: "+
 		"set bind or cluster-announce-ip to an address that it can", own)
+}
+
+// addressChecker is a network that knows the addresses of its machine.
+type addressChecker interface{ HasAddress(host string) bool }
+
+// lacks reports whether the machine is known not to have an address.
+func lacks(network bus.Network, host string) bool {
+	checker, ok := network.(addressChecker)
+	return ok && !checker.HasAddress(host)
 }

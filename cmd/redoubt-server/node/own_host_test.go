@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
+	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -62,7 +63,12 @@ type connFrom struct {
 	host string
 }
 
-func (c connFrom) LocalAddr() net.Addr { return busAddr(net.JoinHostPort(c.host, "1")) }
+func (c connFrom) LocalAddr() net.Addr { return hostAddr(net.JoinHostPort(c.host, "1")) }
+
+type hostAddr string
+
+func (hostAddr) Network() string  { return "tcp" }
+func (a hostAddr) String() string { return string(a) }
 
 func startWithLoopback(t *testing.T, network *memnet.Net, host, port string, args ...string) *Node {
 	t.Helper()
@@ -284,7 +290,7 @@ func TestRestartKeepsTheNetwork(t *testing.T) {
 		second.Kill()
 		second = start("10.0.0.2", disk)
 		time.Sleep(10 * time.Second) // it tells its peer its address
-		known := first.membership.addresses.newest(first.Map().Node(second.Self()))
+		known := first.addresses.newest(first.Map().Node(second.Self()))
 		if known.Host != "10.0.0.2" {
 			t.Errorf("it is known as %s", known.Host)
 		}
@@ -379,7 +385,7 @@ func TestAnnouncedAddressIsCorrected(t *testing.T) {
 		moved = start("10.0.0.4")
 		defer moved.Kill()
 		time.Sleep(time.Minute)
-		v := moved.membership.addresses
+		v := moved.addresses
 		err := v.config.Set([][2]string{{"cluster-announce-ip", "10.0.0.4"}}, config.SetOptions{},
 			func(_, next *config.Config) error { return v.Announce(t.Context(), next.Cluster.Announce) })
 		if err != nil {
@@ -564,7 +570,7 @@ func TestRestartKeepsAUsableAddress(t *testing.T) {
 			second.Kill()
 			second = startDualStack(t, network, "2", tc.late, disk, "--bind", tc.bind)
 			time.Sleep(10 * time.Second) // it would have told another address by now
-			known := first.membership.addresses.newest(first.Map().Node(second.Self()))
+			known := first.addresses.newest(first.Map().Node(second.Self()))
 			if known.Host != tc.prefix+"2" || known.Failed {
 				t.Errorf("%s: it is known as %+v", tc.name, known)
 			}
@@ -594,12 +600,12 @@ func TestRestartKeepsTheAddressInASubnet(t *testing.T) {
 			second = startOn(t, on, peers, disk, "--port", "7000")
 			defer second.Kill()
 			time.Sleep(3 * time.Second) // until the former address is ready
-			if own := second.membership.addresses.ownHost(); own != tc.want {
+			if own := second.addresses.ownHost(); own != tc.want {
 				t.Errorf("calling from %s it takes %s at first", tc.source, own)
 			}
 			peers.set(tc.want + " " + tc.source + " " + tc.former)
 			time.Sleep(10 * time.Second) // it would have told another address by now
-			known := first.membership.addresses.newest(first.Map().Node(second.Self()))
+			known := first.addresses.newest(first.Map().Node(second.Self()))
 			if known.Host != tc.want {
 				t.Errorf("calling from %s it is known as %s", tc.source, known.Host)
 			}
@@ -750,7 +756,7 @@ func TestStartWithTheMapOfALoneNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		disk.SetFault(func(_, name string) error {
-			if strings.HasPrefix(name, metaPrefix) {
+			if strings.HasPrefix(name, metaraft.StorePrefix) {
 				time.Sleep(5 * time.Millisecond) // the log is applied only after the start
 			}
 			return nil

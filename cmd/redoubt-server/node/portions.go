@@ -16,7 +16,7 @@ import (
 // A stranger may send 64 KiB in a call. A request to join is larger if the joiner brings libraries
 // of functions, many users, or thousands of slot ranges. Then it is sent in portions, and a last
 // call refers to them by a token. The receiver buffers the portions of one joiner at a time;
-// another joiner may displace them after joinCallTimeout.
+// another joiner may displace them after callTimeout.
 
 const (
 	methodPortion = "node.portion" // a portion; nothing is answered
@@ -57,7 +57,7 @@ func (p *portions) put(one *portion, now time.Time) error {
 		return errors.New("a portion without a token")
 	}
 	if !bytes.Equal(p.token, one.Token) {
-		if now.Sub(p.since) < joinCallTimeout && p.data != nil {
+		if now.Sub(p.since) < callTimeout && p.data != nil {
 			return errors.New("another node is joining")
 		}
 		p.token, p.since, p.data = one.Token, now, make([][]byte, maxPortions)

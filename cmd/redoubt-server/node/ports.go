@@ -20,10 +20,7 @@ import (
 // A node has up to three ports: the bus, and the plain and the TLS port for clients. Package bind
 // decides at which addresses they are open.
 
-const (
-	busPortOffset = 10000 // is added to the client port to make the bus port
-	maxPort       = 65535
-)
+const maxPort = 65535
 
 // Probe reports whether the addresses that a node will listen on are free, and the certificates
 // right, so that a start which cannot succeed is refused before it has made a data directory or an
@@ -76,13 +73,6 @@ func newPorts(
 	return ports, nil
 }
 
-// portsLoop opens the ports at addresses that come later, until the node stops.
-func (p *process) portsLoop() {
-	for sleep(p.ctx, replica.UntilAligned(time.Second)) {
-		p.ports.Refresh(p.ctx)
-	}
-}
-
 // openClientPort opens a port for clients. They wait in the listener's queue until ready is closed.
 func (n *Node) openClientPort(
 	port int, ready <-chan struct{}, serve func(net.Listener) error,
@@ -107,15 +97,6 @@ func (n *Node) openClientPort(
 	})
 }
 
-// addressChecker is a network that knows the addresses of its machine.
-type addressChecker interface{ HasAddress(host string) bool }
-
-// lacks reports whether the machine is known not to have an address.
-func lacks(network bus.Network, host string) bool {
-	checker, ok := network.(addressChecker)
-	return ok && !checker.HasAddress(host)
-}
-
 var _ bind.Machine = bus.TCPNetwork{}
 
 // machine makes a bind.Machine of any network. In a simulated one a name is an address.
@@ -128,4 +109,11 @@ func (m machine) LookUp(ctx context.Context, name string) (string, error) {
 		return full.LookUp(ctx, name)
 	}
 	return name, nil
+}
+
+// portsLoop opens the ports at addresses that come later, until the node stops.
+func (n *Node) portsLoop() {
+	for sleep(n.ctx, replica.UntilAligned(time.Second)) {
+		n.ports.Refresh(n.ctx)
+	}
 }

@@ -98,3 +98,34 @@ func TestMeetAtSecondLoopback(t *testing.T) {
 		}
 	})
 }
+
+// A machine has a public address and a private one, and only bind keeps strangers out. At an
+// address that bind does not name, neither the bus nor the client port answers.
+func TestNobodyJoinsPastBind(t *testing.T) {
+	for bind, joins := range map[string]bool{
+		"127.0.0.1 10.0.0.1":    false,
+		"127.0.0.1 -::*":        false,
+		"127.0.0.1 203.0.113.1": true,
+		"0.0.0.0 -::1":          true,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New()
+			public := network.Host("203.0.113.1")
+			n := startOn(t, public, public, memstore.New(),
+				append([]string{"--port", "7000", "--bind"}, strings.Fields(bind)...)...)
+			defer n.Kill()
+			stranger := startWithLoopback(t, network, "203.0.113.2", "7000")
+			defer stranger.Kill()
+			err := stranger.membership.Meet(t.Context(), "203.0.113.1", 7000, 0)
+			time.Sleep(10 * time.Second) // virtual; the meeting comes to its end
+			if joined := len(n.Map().Nodes()) == 2; joined != joins || joins && err != nil {
+				t.Errorf("bind %s: joined is %v, and MEET answers %v", bind, joined, err)
+			}
+			for _, addr := range []string{"203.0.113.1:7000", "203.0.113.1:17000"} {
+				if open := accepts(t, public, addr); open != joins {
+					t.Errorf("bind %s: %s is open: %v", bind, addr, open)
+				}
+			}
+		})
+	}
+}

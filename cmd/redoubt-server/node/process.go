@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,11 +15,51 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/migrate"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// pollInterval is how often a command looks whether what it asked for has happened.
-const pollInterval = 10 * time.Millisecond
+const (
+	// adminTimeout bounds an administrative command.
+	adminTimeout = 10 * time.Second
+	// settleTimeout is how long a command waits for what usually follows within milliseconds:
+	// ADDSLOTS, for example, until the slots are served.
+	settleTimeout = 2 * time.Second
+	// callTimeout bounds a call for which the other node may have to commit a change.
+	callTimeout = 5 * time.Second
+	// pollInterval is how often a command looks whether what it asked for has happened.
+	pollInterval = 10 * time.Millisecond
+)
+
+// Deps is what a node takes from the world around it.
+type Deps struct {
+	Storage persistence.Storage // owned by the node from Start on
+	Bus     bus.Network
+	Listen  func(addr string) (net.Listener, error) // for clients
+	Logger  *slog.Logger
+	Clock   func() int64 // the wall clock in ms since 1970, nil: the machine's
+
+	LeaseClock func() time.Time // for simulations: see replica.Deps
+
+	// AwaitGC waits while the process collects garbage; migrations call it between their pieces. If
+	// it is nil they do not wait, which suits simulations: a collection may take any amount of
+	// virtual time.
+	AwaitGC func(context.Context)
+
+	// CountLong, if set, is called with 1 before a long command, and with -1 after it.
+	CountLong func(more int)
+
+	// Newest is for tests: the highest level that this node knows, as if its build were older; 0:
+	// all that the build knows.
+	Newest slotmap.Level
+
+	// Applying is for tests: it is called before a data member of this node applies an entry, and
+	// may end the node.
+	Applying func(entry []byte)
+
+	// Probe is for tests: it takes part in the migrations from and to this node's group.
+	Probe migrate.Probe
+}
 
 // process is what all parts of a node share: dependencies, configuration, goroutines and shutdown.
 type process struct {
@@ -151,8 +192,14 @@ func (p *process) diskRoom() int64 {
 // busy admits one worker at a time.
 type busy struct{ on atomic.Bool }
 
+// start reports whether the caller is admitted. Then it has to call finish.
 func (b *busy) start() bool { return b.on.CompareAndSwap(false, true) }
-func (b *busy) finish()     { b.on.Store(false) }
+
+// finish admits the next worker.
+func (b *busy) finish() { b.on.Store(false) }
+
+// isOn reports whether a worker is admitted.
+func (b *busy) isOn() bool { return b.on.Load() }
 
 // lock is a mutex that may be held while waiting for a network or a disk. It is a channel because
 // virtual time (testing/synctest) does not advance while a goroutine waits for a sync.Mutex.
@@ -179,4 +226,22 @@ func (p *process) dialForDeadline(
 	}
 	_ = c.Close()
 	return context.WithTimeout(p.ctx, timeout+maxRoundTrips*time.Since(began))
+}
+
+// password is what this node and one that is to join prove to each other.
+func (p *process) password() string {
+	s := p.config.Load().Security
+	if s.MasterAuth != "" {
+		return s.MasterAuth
+	}
+	return s.RequirePass
+}
+
+// callAll runs call for all peers at once, and waits for it.
+func callAll[Peer any](peers []Peer, call func(Peer)) {
+	var wg sync.WaitGroup
+	for _, peer := range peers {
+		wg.Go(func() { call(peer) })
+	}
+	wg.Wait()
 }

@@ -47,18 +47,9 @@ const hintPassword = "set the same requirepass on all nodes " +
 var errProtected = errors.New("the node has no password and protected-mode is on, " +
 	"so it meets nodes of its own machine only: " + hintPassword)
 
-// password is what this node and one that is to join prove to each other.
-func (p *process) password() string {
-	s := p.config.Load().Security
-	if s.MasterAuth != "" {
-		return s.MasterAuth
-	}
-	return s.RequirePass
-}
-
 // admitStranger is protected mode for the cluster bus.
-func (p *process) admitStranger(remote net.Addr) error {
-	if !p.config.Load().Network.ProtectedMode || p.password() != "" || isLocal(remote) {
+func (ms *membership) admitStranger(remote net.Addr) error {
+	if !ms.config.Load().Network.ProtectedMode || ms.password() != "" || isLocal(remote) {
 		return nil
 	}
 	return errProtected
@@ -85,7 +76,7 @@ var errNoNodePassword = errors.New("it has no password for nodes, so it meets no
 // admitOpenCall refuses a stranger's call if it would give access, over the bus, that the client
 // port would deny.
 func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
-	switch frontend := ms.frontend.Load(); {
+	switch frontend := ms.frontend(); {
 	case method == methodWho:
 		return nil
 	case frontend == nil: // the users are not known yet
@@ -102,7 +93,7 @@ func (ms *membership) admitOpenCall(remote net.Addr, method string) error {
 
 // openness tells how open this node is. It counts as closed while its users are not known yet.
 func (ms *membership) openness() server.Openness {
-	if frontend := ms.frontend.Load(); frontend != nil {
+	if frontend := ms.frontend(); frontend != nil {
 		return frontend.Openness()
 	}
 	return server.Closed
@@ -115,7 +106,7 @@ var errOpenJoiner = errors.New("the joining node has users of its own, among the
 // wouldOpenCluster reports whether adopting these users of a joining node would make this node more
 // open. A cluster adopts a joiner's users if its map has none.
 func (ms *membership) wouldOpenCluster(users []*slotmap.User) bool {
-	frontend := ms.frontend.Load()
+	frontend := ms.frontend()
 	if frontend == nil {
 		return needNoPassword(users)
 	}
@@ -158,28 +149,6 @@ func refusedMeeting(err error) error {
 		return replyError("ERR the other node runs another version of the program")
 	case errors.As(err, &refusal) && errors.Is(err, bus.ErrDenied):
 		return replyError("ERR the other node refuses: " + refusal.Msg)
-	}
-	return nil
-}
-
-// errStranger refuses a peer that the map does not know, or knows under another incarnation.
-var errStranger = errors.New("node: the peer, in this incarnation, is not in the map")
-
-// admit decides whether a peer of this cluster may use a channel. The metadata channel
-// is open to all of the cluster, since a node with an old map learns the new one there.
-func (t *topology) admit(from bus.Identity, ch bus.Channel) error {
-	if t.identity.Record().Seal.Excludes(from.ServerID()) {
-		return errExcluded
-	}
-	if ch.Kind == bus.KindMeta {
-		return nil
-	}
-	node := t.Map().Node(slotmap.NodeID(from.Node))
-	switch {
-	case node == nil && (ch.Kind == bus.KindGroup || ch.Kind == bus.KindWitness):
-		return errStranger
-	case node != nil && node.Incarnation != from.Incarnation:
-		return errStranger
 	}
 	return nil
 }
@@ -258,3 +227,10 @@ func openJoinAnswer(
 	m, err = slotmap.Decode(w.Map)
 	return m, string(plain), err
 }
+
+// busAddr is the address of a node that there is no connection to.
+type busAddr string
+
+func (busAddr) Network() string { return "tcp" }
+
+func (a busAddr) String() string { return string(a) }

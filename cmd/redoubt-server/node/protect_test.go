@@ -5,13 +5,9 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
-	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
-	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -34,8 +30,8 @@ func TestAdmitStranger(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := &process{config: config.NewLive(cfg)}
-		if err := p.admitStranger(busAddr(c.remote)); (err == nil) != c.admitted {
+		ms := &membership{process: &process{config: config.NewLive(cfg)}}
+		if err := ms.admitStranger(busAddr(c.remote)); (err == nil) != c.admitted {
 			t.Errorf("%q, from %q: %v", c.args, c.remote, err)
 		}
 	}
@@ -71,60 +67,6 @@ func TestWelcome(t *testing.T) {
 	}
 }
 
-// A node that comes under an older incarnation than the map's, or that the map does not know,
-// reaches no data group; the metadata channel tells it what it has missed.
-func TestAdmit(t *testing.T) {
-	m := slotmap.NewMap("c", slotmap.Node{ID: "self", Incarnation: "1"}, slotmap.Group{ID: "g"})
-	m = apply(t, m,
-		slotmap.AddNode(slotmap.Node{ID: "peer", Incarnation: "2"}, slotmap.Group{ID: "h"}, nil, 0, 0))
-	known := newTopology(m, nil, nil)
-	for _, c := range []struct {
-		node, incarnation string
-		admitted          string // the kinds of channels
-	}{
-		{"peer", "2", "mgwr"}, {"peer", "1", "m"}, {"peer", "3", "m"}, {"nobody", "1", "mr"},
-	} {
-		for _, kind := range []byte{bus.KindMeta, bus.KindGroup, bus.KindWitness, bus.KindRPC} {
-			err := known.admit(bus.Identity{Cluster: "c", Node: c.node, Incarnation: c.incarnation},
-				bus.Channel{Kind: kind, Group: "g"})
-			if (err == nil) != strings.ContainsRune(c.admitted, rune(kind)) {
-				t.Errorf("%s:%s on channel %c: %v", c.node, c.incarnation, kind, err)
-			}
-		}
-	}
-}
-
-// A machine has a public address and a private one, and only bind keeps strangers out. At an
-// address that bind does not name, neither the bus nor the client port answers.
-func TestNobodyJoinsPastBind(t *testing.T) {
-	for bind, joins := range map[string]bool{
-		"127.0.0.1 10.0.0.1":    false,
-		"127.0.0.1 -::*":        false,
-		"127.0.0.1 203.0.113.1": true,
-		"0.0.0.0 -::1":          true,
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			network := memnet.New()
-			public := network.Host("203.0.113.1")
-			n := startOn(t, public, public, memstore.New(),
-				append([]string{"--port", "7000", "--bind"}, strings.Fields(bind)...)...)
-			defer n.Kill()
-			stranger := startWithLoopback(t, network, "203.0.113.2", "7000")
-			defer stranger.Kill()
-			err := stranger.membership.Meet(t.Context(), "203.0.113.1", 7000, 0)
-			time.Sleep(10 * time.Second) // virtual; the meeting comes to its end
-			if joined := len(n.Map().Nodes()) == 2; joined != joins || joins && err != nil {
-				t.Errorf("bind %s: joined is %v, and MEET answers %v", bind, joined, err)
-			}
-			for _, addr := range []string{"203.0.113.1:7000", "203.0.113.1:17000"} {
-				if open := accepts(t, public, addr); open != joins {
-					t.Errorf("bind %s: %s is open: %v", bind, addr, open)
-				}
-			}
-		})
-	}
-}
-
 // A portion that names no request is refused, and does not end the process.
 func TestPortionWithoutToken(t *testing.T) {
 	ms := &membership{}
@@ -148,13 +90,4 @@ func TestLongNodeInfoIsRefused(t *testing.T) {
 			t.Errorf("an answer of %d bytes: %v", len(peers), err)
 		}
 	}
-}
-
-func apply(t *testing.T, m *slotmap.Map, c slotmap.Change) *slotmap.Map {
-	t.Helper()
-	next, err := m.Apply(c)
-	if err != nil {
-		t.Fatalf("%s: %v", c.Kind, err)
-	}
-	return next
 }

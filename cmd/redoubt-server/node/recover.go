@@ -44,7 +44,7 @@ func (ad *admin) CancelRecovery(ctx context.Context, plan string) error {
 // takeover recovers this node's group, unless that has a master: then hasMaster is true.
 func (ad *admin) takeover(ctx context.Context) (hasMaster bool, err error) {
 	if !ad.awaitMetaLeader(ctx) {
-		g := ad.shard.group.Load()
+		g := ad.shard.member()
 		if g != nil && g.Leader() != "" && g.Held() == 0 {
 			return true, nil
 		}

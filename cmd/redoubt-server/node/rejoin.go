@@ -147,7 +147,7 @@ func (ms *membership) askRejoin(addr string, r rejoinRequest) (*slotmap.Map, err
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ms.ctx, joinCallTimeout)
+	ctx, cancel := context.WithTimeout(ms.ctx, callTimeout)
 	defer cancel()
 	answer, err := ms.bus.CallMember(ctx, addr, methodRejoin, body)
 	if err != nil {
@@ -177,17 +177,4 @@ func (ms *membership) serveRejoin(
 		return nil, encodeError(err)
 	}
 	return json.Marshal(m)
-}
-
-// resume continues what a crash or a lost disk interrupted, and tells the cluster
-// where this process listens now.
-func (ms *membership) resume() {
-	joining := ms.identity.Record().Joining != ""
-	ms.background(func() {
-		if joining {
-			ms.finishJoining()
-		}
-		ms.rejoin()
-		ms.addresses.publishAddress()
-	})
 }

@@ -113,7 +113,7 @@ func (ws *replicaWaits) wake(matched []uint64, master bool) (left bool) {
 // returns how many have. It fails if another node leads, since only the leader knows their
 // progress.
 func (d dataInspector) WaitReplicas(ctx context.Context, want int) (int, error) {
-	g := d.shard.group.Load()
+	g := d.shard.member()
 	if g == nil {
 		return 0, nil
 	}
@@ -131,7 +131,7 @@ func acknowledgedIndex(g *shardgroup.Group) uint64 {
 
 // StateID implements server.SyncWaiter.
 func (d dataInspector) StateID() uint64 {
-	if g := d.shard.group.Load(); g != nil {
+	if g := d.shard.member(); g != nil {
 		return g.StateID()
 	}
 	return 0
@@ -141,7 +141,7 @@ func (d dataInspector) StateID() uint64 {
 func (d dataInspector) WaitSynced(
 	ctx context.Context, state uint64, want server.Copies,
 ) (have server.Copies, err error) {
-	g := d.shard.group.Load()
+	g := d.shard.member()
 	if g == nil || g.StateID() != state {
 		return have, server.ErrNotMaster
 	}
@@ -200,7 +200,7 @@ func (d dataInspector) watchReplicas(m measure) {
 	poll := time.NewTicker(waitPollInterval)
 	defer poll.Stop()
 	for {
-		g, advanced := d.shard.group.Load(), (<-chan struct{})(nil)
+		g, advanced := d.shard.member(), (<-chan struct{})(nil)
 		if g != nil {
 			advanced = m.advanced(g) // before reading the progress, so as to miss none
 		}
@@ -219,7 +219,7 @@ func (d dataInspector) watchReplicas(m measure) {
 // countReplicas counts the replicas that are known to have the log up to an index. It returns
 // ErrNotMaster if they are fewer than want and another node leads.
 func (d dataInspector) countReplicas(m measure, index uint64, want int) (n int, err error) {
-	for _, matched := range m.indexes(d.shard.group.Load()) {
+	for _, matched := range m.indexes(d.shard.member()) {
 		if matched >= index {
 			n++
 		}

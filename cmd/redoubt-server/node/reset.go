@@ -90,7 +90,7 @@ func (ms *membership) checkReset(ctx context.Context) error {
 	}
 	otherIsUp := func(n *slotmap.Node) bool { return n != me && isUp(n) }
 	switch group := m.Group(me.Group); {
-	case masterOf(group) == me.ID && !me.Leaving && own != nil && own.Machine().Keys() > 0:
+	case group.Master() == me.ID && !me.Leaving && own != nil && own.Machine().Keys() > 0:
 		return errKeysInside
 	case group != nil && m.OthersFailed(group, me.ID), isLastFormerMember(m, me),
 		len(m.Nodes()) > 1 && !slices.ContainsFunc(m.Nodes(), otherIsUp):

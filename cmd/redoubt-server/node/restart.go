@@ -177,3 +177,6 @@ func (gs *groups) restartMembers() {
 	}
 	gs.log.Info("the new cluster-node-timeout is in effect")
 }
+
+// isRestarting reports whether a call of restartMembers is not over.
+func (gs *groups) isRestarting() bool { return gs.restarts.Load() > 0 }

@@ -35,12 +35,12 @@ func TestFailedMembers(t *testing.T) {
 		if err := n.admin.AddSlots(context.Background(), allSlots()); err != nil {
 			t.Fatal(err)
 		}
-		group, meta := n.shard.group.Load(), n.topology.metaMember()
+		group, meta := n.shard.member(), n.topology.metaMember()
 		stuck := fmt.Errorf("of a test: %w", replica.ErrTransferStuck)
 		n.groups.groupFailed(memberKeyOf(group), stuck)
 		n.groups.metaFailed(meta, stuck)
 		time.Sleep(3 * time.Second)
-		if n.shard.group.Load() == group || n.topology.metaMember() == meta {
+		if n.shard.member() == group || n.topology.metaMember() == meta {
 			t.Error("a member was not restarted")
 		}
 		if !n.Serves(0) {
@@ -77,7 +77,7 @@ func TestRolledBackMember(t *testing.T) {
 				if err := n.admin.AddSlots(context.Background(), allSlots()); err != nil {
 					t.Fatal(err)
 				}
-				group := n.shard.group.Load()
+				group := n.shard.member()
 				n.groups.groupFailed(memberKeyOf(group),
 					fmt.Errorf("of a test: %w", replica.ErrRolledBack))
 				if policy == "always" {
@@ -95,7 +95,7 @@ func TestRolledBackMember(t *testing.T) {
 					t.Fatalf("the node ended: %v", n.Err())
 				default:
 				}
-				now := n.shard.group.Load()
+				now := n.shard.member()
 				if now == group || now.Replica().LastIndex() != 0 ||
 					len(now.Replica().Configuration().Servers) != 0 {
 					t.Errorf("the member has not begun anew: %+v", now.Replica().Configuration())

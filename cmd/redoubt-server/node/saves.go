@@ -139,7 +139,7 @@ func (s *saves) Save(ctx context.Context) error {
 // whether it may save. An earlier snapshot would be a backup that lacks keys. A held member applies
 // no more, so it may save at once.
 func (s *saves) awaitRestored(ctx context.Context) bool {
-	g := s.shard.group.Load()
+	g := s.shard.member()
 	if g == nil {
 		return true // save returns errNoGroup
 	}
@@ -201,7 +201,7 @@ func (s *saves) BackgroundRewrite(context.Context) error {
 
 // WriteData implements server.DataWriter.
 func (s *saves) WriteData(ctx context.Context, w io.Writer) error {
-	g := s.shard.group.Load()
+	g := s.shard.member()
 	if g == nil {
 		return errNoGroup
 	}
@@ -228,7 +228,7 @@ func (s *saves) save(kind saveKind) (err error) {
 	began := time.Now()
 	var index uint64
 	defer func() { s.end(began, index, err) }()
-	g := s.shard.group.Load()
+	g := s.shard.member()
 	if g == nil {
 		return errNoGroup
 	}
@@ -282,7 +282,7 @@ func (s *saves) status() info.Persistence {
 		LastSaveFailed: s.gaveUp,
 	}
 	s.mu.Unlock()
-	if g := s.shard.group.Load(); g != nil {
+	if g := s.shard.member(); g != nil {
 		p.ChangesSince = g.ChangesSinceSnapshot()
 		p.LastSaveFailed = p.LastSaveFailed || g.Replica().SnapshotFailed()
 		p.LogBytes = int64(g.Replica().LogBytes())
@@ -298,7 +298,7 @@ const saveRetry = 5 * time.Second
 func (s *saves) pointsLoop() {
 	w := saveWatch{last: time.Now()}
 	for sleep(s.ctx, replica.UntilAligned(time.Second)) {
-		g := s.shard.group.Load()
+		g := s.shard.member()
 		if g == nil || g.Replica().Snapshotting() {
 			continue
 		}

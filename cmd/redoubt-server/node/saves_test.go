@@ -36,7 +36,7 @@ func TestSaveDue(t *testing.T) {
 // BGSAVE and BGREWRITEAOF wait for each other, but not for themselves.
 func TestSavesAreScheduled(t *testing.T) {
 	p := newProcess(Deps{Logger: slog.New(slog.DiscardHandler)}, config.NewLive(config.Default()))
-	s := &saves{process: p, shard: &shard{}}
+	s := &saves{process: p, shard: &shard{ownGroup: &ownGroup{}}}
 	s.begin(savesAll)
 	if err := s.BackgroundSave(t.Context(), true); !errors.Is(err, errSaving) {
 		t.Error(err)

@@ -21,6 +21,9 @@ var errStopping = errors.New("the node is stopping")
 // sealing implements recovery.Members.
 type sealing struct{ gs *groups }
 
+// sealing returns what a recovery of the whole cluster may do to the members here.
+func (gs *groups) sealing() sealing { return sealing{gs} }
+
 // Seal implements recovery.Members.
 func (s sealing) Seal(seal *identity.Seal) error {
 	gs := s.gs

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
-	"weak"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp"
@@ -17,53 +16,23 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// shard is the frontend's view of this node's own data group, which is another one
-// after CLUSTER REPLICATE or RESET.
+// shard is the frontend's view of this node's own data group.
 type shard struct {
-	group  atomic.Pointer[shardgroup.Group]
+	*ownGroup
 	stale  func() bool // replica-read-consistency stale
 	awaits func() bool // no keys may be served yet
 	sleep  *debugSleep // commands wait for its end
-	events *fsm.Events // of the group's machine
 
 	topology    *topology
 	nodeTimeout func() time.Duration
 
-	compared atomic.Pointer[gateComparison] // what servesMap has found last
-	shownUp  atomic.Uint64                  // the Proposer of the member whose link was up
+	shownUp atomic.Uint64 // the Proposer of the member whose link was up
 }
 
 var (
-	_ server.Shard       = (*shard)(nil)
-	_ server.Submitter   = (*shard)(nil)
-	_ server.Peeker      = (*shard)(nil)
-	_ server.Preparer    = (*shard)(nil)
-	_ server.Scripts     = (*shard)(nil)
-	_ server.CutDetector = (*shard)(nil)
-	_ server.Memory      = (*shard)(nil)
-	_ server.Proof       = (*shardgroup.Group)(nil)
+	_ server.Shard = (*shard)(nil)
+	_ server.Proof = (*shardgroup.Group)(nil)
 )
-
-func (s *shard) setGroup(g *shardgroup.Group) {
-	if s.group.Swap(g) != g {
-		s.events.Replaced()
-	}
-}
-
-// drop forgets g if it is the current group.
-func (s *shard) drop(g *shardgroup.Group) {
-	if s.group.CompareAndSwap(g, nil) {
-		s.events.Replaced()
-	}
-}
-
-// machine is the group's state here, nil while there is none.
-func (s *shard) machine() *fsm.Machine {
-	if g := s.group.Load(); g != nil && g.HasState() {
-		return g.Machine()
-	}
-	return nil
-}
 
 // serving returns the group for a command with keys, nil if there is none that may run it.
 func (s *shard) serving() *shardgroup.Group {
@@ -71,7 +40,7 @@ func (s *shard) serving() *shardgroup.Group {
 	if s.awaits() {
 		return nil
 	}
-	return s.group.Load()
+	return s.member()
 }
 
 // Do implements server.Shard.
@@ -99,13 +68,13 @@ func (*shard) Outcome(err error) error { return translate(err) }
 
 // TakesLong implements server.Preparer.
 func (s *shard) TakesLong(op *fsm.Op) bool {
-	g := s.group.Load()
+	g := s.member()
 	return g != nil && g.TakesLong(op)
 }
 
 // Prepare implements server.Preparer.
 func (s *shard) Prepare(ctx context.Context, op *fsm.Op, reserve func()) {
-	if g := s.group.Load(); g != nil {
+	if g := s.member(); g != nil {
 		g.Prepare(ctx, op, reserve)
 	}
 }
@@ -138,13 +107,13 @@ func (s *shard) mayBeStale(g *shardgroup.Group) bool {
 // shownAsMaster reports whether clients may take this node for the master of g: it is elected, or
 // the map names no other. It need not be ready to lead.
 func (s *shard) shownAsMaster(g *shardgroup.Group) bool {
-	master := masterOf(s.topology.Map().Group(g.ID()))
+	master := s.topology.Map().Group(g.ID()).Master()
 	return master == "" || master == s.topology.Self() || g.Replica().IsLeader()
 }
 
 // trustedTime is server.Deps.Time. A node without a group has only its own clock.
 func (s *shard) trustedTime(wall int64) int64 {
-	if g := s.group.Load(); g != nil {
+	if g := s.member(); g != nil {
 		return g.TrustedTime(wall)
 	}
 	return wall
@@ -183,7 +152,7 @@ func (s *shard) PeekReplica(op *fsm.Op, w *resp.Writer, a server.ReadIndex) bool
 
 // Prefetch implements server.Peeker.
 func (s *shard) Prefetch(database uint32, keys [][]byte) {
-	if g := s.group.Load(); g != nil && g.Machine() != nil {
+	if g := s.member(); g != nil && g.Machine() != nil {
 		g.Machine().Prefetch(database, keys)
 	}
 }
@@ -226,33 +195,27 @@ func (s *shard) Empty(slot uint16) bool {
 	return machine == nil || machine.SlotLen(slot) == 0
 }
 
-// Leading implements server.Shard.
-func (s *shard) Leading() bool {
-	g := s.group.Load()
-	return g != nil && g.Leading()
-}
-
 // Held implements server.Shard.
 func (s *shard) Held() bool {
-	g := s.group.Load()
+	g := s.member()
 	return g != nil && g.Held() != 0
 }
 
 // Busy implements server.Scripts.
 func (s *shard) Busy() bool {
-	g := s.group.Load()
+	g := s.member()
 	return g != nil && g.Busy()
 }
 
 // Full implements server.Memory.
 func (s *shard) Full() bool {
-	g := s.group.Load()
+	g := s.member()
 	return g != nil && g.Full()
 }
 
 // RunningScript implements server.Scripts.
 func (s *shard) RunningScript() (command [][]byte, since time.Duration) {
-	if g := s.group.Load(); g != nil {
+	if g := s.member(); g != nil {
 		return g.RunningScript()
 	}
 	return nil, 0
@@ -260,7 +223,7 @@ func (s *shard) RunningScript() (command [][]byte, since time.Duration) {
 
 // KillScript implements server.Scripts.
 func (s *shard) KillScript() bool {
-	g := s.group.Load()
+	g := s.member()
 	return g != nil && g.KillScript()
 }
 
@@ -284,7 +247,7 @@ const detectionTimeouts = 3
 // unreachableLeader returns the map's leader if this member has not heard one for long, and the
 // cluster still reaches that node; else "". Probably only the link between the two is cut.
 func (s *shard) unreachableLeader() slotmap.NodeID {
-	g, m := s.group.Load(), s.topology.Map()
+	g, m := s.member(), s.topology.Map()
 	if g == nil || m.Group(g.ID()) == nil ||
 		g.Replica().LeaderSilence() < detectionTimeouts*s.nodeTimeout() ||
 		!s.topology.getsMapUpdates(slotmap.LastingSilence*s.nodeTimeout()) {
@@ -300,7 +263,7 @@ func (s *shard) unreachableLeader() slotmap.NodeID {
 // masterLostData reports whether the map's leader of g has come back without its data: g knows it
 // only under another incarnation. It cannot lead before another leader has added it again.
 func masterLostData(m *slotmap.Map, g *shardgroup.Group) bool {
-	master, c := m.Node(masterOf(m.Group(g.ID()))), g.Replica().Configuration()
+	master, c := m.Node(m.Group(g.ID()).Master()), g.Replica().Configuration()
 	if master == nil {
 		return false
 	}
@@ -309,29 +272,6 @@ func masterLostData(m *slotmap.Map, g *shardgroup.Group) bool {
 		id, _, _ := slotmap.SplitServerID(s.ID)
 		return id == master.ID && !slotmap.IsWitnessID(s.ID)
 	})
-}
-
-// knownLeader returns the leader that this member knows of, or "". A member whose disk is full, or
-// does not answer, does not learn of a new leader, and may still believe that it leads. So the
-// map's leader counts if its term is later.
-func (s *shard) knownLeader() slotmap.NodeID {
-	g := s.group.Load()
-	if g == nil {
-		return ""
-	}
-	leader, m := g.Leader(), s.topology.Map().Group(g.ID())
-	lost := leader == "" || leader == s.topology.Self() && !g.Leading()
-	if lost && m != nil && m.Leader != "" && m.Generation == g.Generation() &&
-		m.Term > g.Replica().Term() {
-		return m.Leader
-	}
-	return leader
-}
-
-// leaderUnknown reports whether this member does not know who leads the group.
-func (s *shard) leaderUnknown() bool {
-	leader := s.knownLeader()
-	return leader == "" || leader == s.topology.Self() && !s.Leading()
 }
 
 // redirectTime is how long a master that was told to stop stays after it has handed over.
@@ -368,70 +308,4 @@ func translate(err error) error {
 		return fmt.Errorf("%w: %w", server.ErrNotRun, err)
 	}
 	return fmt.Errorf("%w: %w", server.ErrIndeterminate, err)
-}
-
-// gateComparison is what compareGates has found.
-type gateComparison struct {
-	machine    weak.Pointer[fsm.Machine] // which may have been replaced since
-	version    uint64                    // of the machine's gates
-	shown      *slotmap.Map
-	all        bool // all slots that the map gives to the group have current gates
-	formerKeys bool // there are keys of slots that have gone to another group
-	missed     bool // see shardgroup.HasMissedSteps
-}
-
-// servesMap reports whether the gates of all slots that the map gives to the group are open here.
-func (s *shard) servesMap(m *slotmap.Map, group slotmap.GroupID) bool {
-	return s.compareGates(m, group).all
-}
-
-// compareGates compares the gates with the map. INFO asks for it often, so it is done only when one
-// of the two has changed.
-func (s *shard) compareGates(m *slotmap.Map, group slotmap.GroupID) gateComparison {
-	machine := s.machine()
-	if machine == nil {
-		return gateComparison{}
-	}
-	now := gateComparison{machine: weak.Make(machine), version: machine.GatesVersion(), shown: m}
-	if last := s.compared.Load(); last != nil && last.machine == now.machine &&
-		last.version == now.version && last.shown == m {
-		return *last
-	}
-	now.all, now.formerKeys = gatesCurrent(machine, m, m.Ranges(group)), hasKeysNotServed(machine)
-	now.missed = shardgroup.HasMissedSteps(m, group, machine)
-	s.compared.Store(&now)
-	return now
-}
-
-// hasMissedSteps is shardgroup.HasMissedSteps for this node's group. A replica, or a member that
-// has just started, may not have applied such a step yet. So it catches up first, and if it cannot,
-// the answer is yes.
-func (s *shard) hasMissedSteps(ctx context.Context, id slotmap.GroupID) bool {
-	if s.topology.Map().MetaGroup() == 0 { // never rebuilt
-		return false
-	}
-	g := s.group.Load()
-	return g == nil || g.ID() != id || g.CatchUp(ctx) != nil ||
-		shardgroup.HasMissedSteps(s.topology.Map(), id, g.Machine())
-}
-
-// hasKeysNotServed reports whether there are keys of slots that are not served here.
-func hasKeysNotServed(machine *fsm.Machine) bool {
-	for s := range slotmap.SlotCount {
-		gate, _ := machine.Gate(uint16(s))
-		if gate == fsm.GateNone && machine.SlotLen(uint16(s)) > 0 {
-			return true
-		}
-	}
-	return false
-}
-
-// gatesCurrent reports whether every slot has a gate as new as its assignment.
-func gatesCurrent(machine *fsm.Machine, m *slotmap.Map, ranges []slotmap.Range) bool {
-	for s := range slotmap.SlotsOf(ranges) {
-		if _, epoch := machine.Gate(s); epoch < m.SlotEpoch(s) {
-			return false
-		}
-	}
-	return true
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
+	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -51,7 +52,7 @@ func (n *Node) Unsettled() string {
 		return whyNoPeer
 	}
 	why := cmp.Or(n.inspector.groupPending(), member.Pending())
-	if why == "" && n.groups.restarts.Load() > 0 {
+	if why == "" && n.groups.isRestarting() {
 		return "it has yet to restart its members for a new cluster-node-timeout"
 	}
 	return why
@@ -73,7 +74,7 @@ func (n *Node) Serves(slot uint16) bool {
 // HoldsLease reports whether this node serves the slot and has a lease, whether or not it reads by
 // it, and in which term of its group.
 func (n *Node) HoldsLease(slot uint16) (term uint64, ok bool) {
-	g := n.shard.group.Load()
+	g := n.shard.member()
 	if g == nil || !n.Serves(slot) {
 		return 0, false
 	}
@@ -83,7 +84,7 @@ func (n *Node) HoldsLease(slot uint16) (term uint64, ok bool) {
 
 // Leaderless reports whether this node knows no leader of its group.
 func (n *Node) Leaderless() bool {
-	g := n.shard.group.Load()
+	g := n.shard.member()
 	return g == nil || g.Leader() == ""
 }
 
@@ -99,11 +100,7 @@ type Leadership struct {
 
 // Store is the name under which a node keeps what it has of a data group.
 func (l Leadership) Store(witness bool) string {
-	key := memberKey{l.Group, roleData, l.Generation}
-	if witness {
-		key.role = roleWitness
-	}
-	return key.store()
+	return shardgroup.StoreName{Group: l.Group, Generation: l.Generation, Witness: witness}.String()
 }
 
 // Leaderships lists the groups that this node leads right now, as a witness too.

@@ -69,7 +69,7 @@ func (h *spaceHistory) countsAsFull(full bool, now time.Time) bool {
 // reportDiskFull records in the map whether this node's disk is full, so that witnesses go
 // elsewhere.
 func (gs *groups) reportDiskFull(space *spaceHistory) {
-	m, own := gs.topology.Map(), gs.shard.group.Load()
+	m, own := gs.topology.Map(), gs.own.member()
 	me := m.Node(gs.topology.Self())
 	if me == nil {
 		return

@@ -94,7 +94,7 @@ func (v *addresses) greetPeers() (passed bool) {
 	if v.Err() != nil {
 		return false
 	}
-	callAll(answered, func(addr string) { _ = v.swapAddresses(v.ctx, addr, joinCallTimeout) })
+	callAll(answered, func(addr string) { _ = v.swapAddresses(v.ctx, addr, callTimeout) })
 	return needsNone || len(answered) > 0
 }
 
@@ -163,23 +163,5 @@ func (v *addresses) showStamp(ctx context.Context) {
 	callAll(addrs, func(addr string) { _, _ = v.bus.CallMember(ctx, addr, methodWho, nil) })
 }
 
-// methodCallBack asks which process a peer reaches at an address. A node of release 0.2.0 that
-// announces its address does not vote before it has the answer.
-const methodCallBack = "node.call-back"
-
-func (v *addresses) serveCallBack(
-	ctx context.Context, _ bus.Identity, addr []byte,
-) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, joinCallTimeout)
-	defer cancel()
-	them, err := callForInfo(ctx, v.bus.CallMember, string(addr), methodNodeInfo)
-	return []byte(them.Run), err
-}
-
-// inquire calls methodNodeInfo at addr; the result is empty if nobody answers soon.
-func (v *addresses) inquire(addr string, call addrCall) nodeInfo {
-	ctx, cancel := v.dialForDeadline(addr, greetTimeout)
-	defer cancel()
-	them, _ := callForInfo(ctx, call, addr, methodNodeInfo)
-	return them
-}
+// shownStamps returns what the bus shows and checks in its handshakes.
+func (v *addresses) shownStamps() *identity.Stamps { return v.stamps }

@@ -92,8 +92,8 @@ func onMapSent(n *Node, f func(answer []byte) ([]byte, error)) {
 		}
 		return answer, err
 	}
-	n.membership.bus.Unhandle(methodMetaState)
-	n.membership.bus.HandleReturning(methodMetaState, serve)
+	n.bus.Unhandle(methodMetaState)
+	n.bus.HandleReturning(methodMetaState, serve)
 }
 
 func mapsIn(answer []byte) int { return bytes.Count(answer, []byte(`"nodes":[{`)) }

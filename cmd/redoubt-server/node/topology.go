@@ -3,17 +3,16 @@ package node
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
-
-// errChanging is returned while the node is on its way from one cluster to another.
-var errChanging = replyError("ERR this node is joining or leaving a cluster, try again")
 
 // topology is the cluster as this node knows it. It outlives the metadata group's
 // member, which is another one after the node has joined or left a cluster.
@@ -23,7 +22,8 @@ type topology struct {
 	first     atomic.Pointer[slotmap.Map] // this process's first map of the present cluster
 	checkedAt atomic.Pointer[time.Time]   // when a peer last knew a metadata leader
 	// onNewer is called with mu held, before a newer map of the same cluster is shown.
-	onNewer func(before, now *slotmap.Map)
+	onNewer   func(*slotmap.Map)
+	forgotten forgotten
 
 	mu      sync.Mutex // guards what follows
 	member  *metaraft.Member
@@ -38,10 +38,13 @@ type topology struct {
 	accepting    atomic.Pointer[[]slotmap.NodeID] // see marked_masters.go
 }
 
+// newTopology begins with the map m. onNewer sees each newer map of the same cluster first.
 func newTopology(
-	m *slotmap.Map, i *identity.Identity, seen func(before, now *slotmap.Map),
+	m *slotmap.Map, i *identity.Identity, log *slog.Logger, onNewer func(*slotmap.Map),
 ) *topology {
-	t := &topology{identity: i, changed: make(chan struct{}), onNewer: seen}
+	t := &topology{identity: i, changed: make(chan struct{}), onNewer: onNewer}
+	t.forgotten.log = log
+	t.blocked = i.IsJoining() // until it is known where this node belongs
 	t.current.Store(m)
 	t.first.Store(m)
 	return t
@@ -68,7 +71,8 @@ func (t *topology) show(m *slotmap.Map) {
 	if t.identity.Record().Seal != nil {
 		return // a recovery counts on the map that this node has
 	}
-	t.onNewer(old, m)
+	t.forgotten.watch(old, m)
+	t.onNewer(m)
 	t.current.Store(m)
 	close(t.changed)
 	t.changed = make(chan struct{})
@@ -190,6 +194,9 @@ func (t *topology) commit(
 	return m, nil
 }
 
+// notePeerKnowsLeader records that a peer with no newer map knows the metadata leader.
+func (t *topology) notePeerKnowsLeader() { t.checkedAt.Store(new(time.Now())) }
+
 // getsMapUpdates reports whether this node would hear of a newer map: it knows the metadata leader,
 // or a peer that does has compared maps with it within a time.
 func (t *topology) getsMapUpdates(within time.Duration) bool {
@@ -225,5 +232,50 @@ func (t *topology) myGroup(m *slotmap.Map) slotmap.GroupID {
 	return ""
 }
 
+// Behind implements cluster.Topology.
+func (t *topology) Behind() (ids []slotmap.NodeID) {
+	if member := t.metaMember(); member != nil {
+		for _, b := range member.Behind() {
+			ids = append(ids, b.Node)
+		}
+	}
+	return ids
+}
+
+// showApplied makes the map that a former process has applied the current one, if the config file
+// has an older one. The older map may still accept revoked passwords, or lack the nodes whose votes
+// this one needs. It may also list a member whose store was removed since, which would begin empty
+// and might follow a deposed leader.
+func (t *topology) showApplied(member *metaraft.Member) {
+	if member.MaxAppliedVersion() <= t.Map().Version {
+		return
+	}
+	if _, committed := member.Latest(); committed != nil {
+		t.show(committed)
+	}
+}
+
+// errStranger refuses a peer that the map does not know, or knows under another incarnation.
+var errStranger = errors.New("node: the peer, in this incarnation, is not in the map")
+
 // errExcluded is returned for a peer with which a sealed node does not speak.
 var errExcluded = errors.New("node: a recovery is under way that takes the peer for lost")
+
+// admit decides whether a peer of this cluster may use a channel. The metadata channel
+// is open to all of the cluster, since a node with an old map learns the new one there.
+func (t *topology) admit(from bus.Identity, ch bus.Channel) error {
+	if t.identity.Record().Seal.Excludes(from.ServerID()) {
+		return errExcluded
+	}
+	if ch.Kind == bus.KindMeta {
+		return nil
+	}
+	node := t.Map().Node(slotmap.NodeID(from.Node))
+	switch {
+	case node == nil && (ch.Kind == bus.KindGroup || ch.Kind == bus.KindWitness):
+		return errStranger
+	case node != nil && node.Incarnation != from.Incarnation:
+		return errStranger
+	}
+	return nil
+}
