@@ -19,7 +19,8 @@ import (
 var stalling = []string{
 	"PACKAGE/github.com/hashicorp/raft", "shardgroup/replica", "shardgroup", "metaraft",
 	"shardgroup/migrate", "shardgroup/verify",
-	"cmd/redoubt-server/node", "metaraft/identity",
+	"cmd/redoubt-server/node", "metaraft/identity", "metaraft/process", "metaraft/topology",
+	"metaraft/agent", "metaraft/membership",
 }
 
 // forStalls are the changes that the build needs besides the calls.

@@ -13,7 +13,11 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/agent"
+	"github.com/redoubtdb/redoubt/metaraft/membership"
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/metaraft/recovery"
+	"github.com/redoubtdb/redoubt/metaraft/topology"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
@@ -28,20 +32,20 @@ const (
 
 // Texts of administrative errors, as Redis has them where Redis has them.
 var (
-	errOthersFailed = replyError("ERR all other nodes with the data of this one have failed: " +
-		"start one of them, or FORGET them, first")
-	errDBNotEmpty = replyError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
-	errReload     = replyError("ERR the data are not the same after they were loaded again")
+	errOthersFailed = process.ReplyError("ERR all other nodes with the data of this one have " +
+		"failed: start one of them, or FORGET them, first")
+	errDBNotEmpty = process.ReplyError("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.")
+	errReload     = process.ReplyError("ERR the data are not the same after they were loaded again")
 )
 
 // admin changes slots, epochs and roles, and serves the commands about the process.
 type admin struct {
-	*process
-	topology   *topology
+	*process.Process
+	topology   *topology.Topology
 	shard      *shard
-	groups     *groups
+	agent      *agent.Agent
 	saves      *saves
-	membership *membership
+	membership *membership.Membership
 	recovery   *recovery.Group
 	whole      *recovery.Cluster
 	sleep      *debugSleep
@@ -51,11 +55,11 @@ type admin struct {
 
 // change commits a change of the map and words the error for a client.
 func (ad *admin) change(ctx context.Context, c slotmap.Change) (*slotmap.Map, error) {
-	m, err := ad.membership.changeForClient(ctx, c)
-	if errors.Is(err, errChanging) {
-		return nil, ad.membership.joiningError()
+	m, err := ad.membership.ChangeForClient(ctx, c)
+	if errors.Is(err, process.ErrChanging) {
+		return nil, ad.membership.JoiningError()
 	}
-	return m, clientError(err)
+	return m, process.ClientError(err)
 }
 
 // AwaitLatestMap implements cluster.SlotAdmin.
@@ -67,10 +71,10 @@ func (ad *admin) AwaitLatestMap(ctx context.Context) error {
 // RefreshMap implements cluster.SlotAdmin. An empty change also finds a leader that is new, or
 // that this node reaches only through a relay.
 func (ad *admin) RefreshMap(ctx context.Context) error {
-	if member, known := ad.topology.metaMember(), ad.topology.Map(); member != nil {
-		m, err := member.LeadersMap(ctx, known, ad.contactTimeout())
+	if member, known := ad.topology.MetaMember(), ad.topology.Map(); member != nil {
+		m, err := member.LeadersMap(ctx, known, ad.ContactTimeout())
 		if err == nil {
-			ad.topology.show(m)
+			ad.topology.Show(m)
 			return nil
 		}
 	}
@@ -80,16 +84,16 @@ func (ad *admin) RefreshMap(ctx context.Context) error {
 // AddSlots implements CLUSTER ADDSLOTS: it answers when the slots are this group's and,
 // where this node leads it, are served.
 func (ad *admin) AddSlots(ctx context.Context, ranges []slotmap.Range) error {
-	mine := ad.topology.myGroup(ad.topology.Map())
+	mine := ad.topology.MyGroup(ad.topology.Map())
 	m, err := ad.change(ctx, slotmap.AssignSlots(mine, ranges))
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	ctx, cancel := context.WithTimeout(ctx, process.SettleTimeout)
 	defer cancel()
-	ad.until(ctx, func() bool {
-		leader := ad.shard.knownLeader()
-		served := ad.servesAll(m, ranges) && !levelWillRise(ad.topology.Map(), ad.newest)
+	ad.Until(ctx, func() bool {
+		leader := ad.shard.KnownLeader()
+		served := ad.servesAll(m, ranges) && !membership.LevelWillRise(ad.topology.Map(), ad.Newest)
 		return served || leader != "" && leader != ad.topology.Self()
 	})
 	return nil
@@ -97,27 +101,27 @@ func (ad *admin) AddSlots(ctx context.Context, ranges []slotmap.Range) error {
 
 // servesAll reports whether the gates of all slots are open here.
 func (ad *admin) servesAll(m *slotmap.Map, ranges []slotmap.Range) bool {
-	machine := ad.shard.machine()
-	return machine != nil && gatesCurrent(machine, m, ranges)
+	machine := ad.shard.Machine()
+	return machine != nil && agent.GatesCurrent(machine, m, ranges)
 }
 
 // DelSlots implements CLUSTER DELSLOTS for slots of this node's group: the group
 // releases them first, all or none, if they are empty, and then the map follows.
 func (ad *admin) DelSlots(ctx context.Context, ranges []slotmap.Range) error {
 	m := ad.topology.Map()
-	mine := ad.topology.myGroup(m)
+	mine := ad.topology.MyGroup(m)
 	for s := range slotmap.SlotsOf(ranges) {
 		switch owner := m.Owner(s); {
 		case owner == "":
 			return fmt.Errorf("ERR Slot %d is already unassigned", s)
 		case owner != mine:
-			return othersSlot(s)
+			return membership.OthersSlot(s)
 		}
 	}
 	if len(ranges) == 0 {
 		return nil
 	}
-	if err := ad.membership.giveBack(ctx, m, ranges); err != nil {
+	if err := ad.membership.GiveBack(ctx, m, ranges); err != nil {
 		return err
 	}
 	ad.awaitEverywhere(ctx, ad.topology.Map())
@@ -126,7 +130,7 @@ func (ad *admin) DelSlots(ctx context.Context, ranges []slotmap.Range) error {
 
 // FlushSlots implements CLUSTER FLUSHSLOTS.
 func (ad *admin) FlushSlots(ctx context.Context) error {
-	if machine := ad.shard.machine(); machine != nil && machine.Keys() > 0 {
+	if machine := ad.shard.Machine(); machine != nil && machine.Keys() > 0 {
 		return errDBNotEmpty
 	}
 	// This node's map may lack an earlier ADDSLOTS of unknown outcome.
@@ -134,8 +138,8 @@ func (ad *admin) FlushSlots(ctx context.Context) error {
 		return err
 	}
 	m := ad.topology.Map()
-	err := ad.DelSlots(ctx, m.Ranges(ad.topology.myGroup(m)))
-	if errors.Is(err, errSlotsInUse) {
+	err := ad.DelSlots(ctx, m.Ranges(ad.topology.MyGroup(m)))
+	if errors.Is(err, membership.ErrSlotsInUse) {
 		return errDBNotEmpty
 	}
 	return err
@@ -148,9 +152,9 @@ func (ad *admin) BumpEpoch(ctx context.Context) (uint64, bool, error) {
 	if err != nil {
 		return 0, false, err
 	}
-	g := m.Group(ad.topology.myGroup(m))
+	g := m.Group(ad.topology.MyGroup(m))
 	if g == nil {
-		return 0, false, errNotInMap
+		return 0, false, topology.ErrNotInMap
 	}
 	was := before.Group(g.ID)
 	return g.Epoch, was == nil || g.Epoch > was.Epoch, nil
@@ -164,7 +168,7 @@ func (ad *admin) SetConfigEpoch(ctx context.Context, epoch uint64) error {
 
 // SaveConfig implements CLUSTER SAVECONFIG.
 func (ad *admin) SaveConfig(context.Context) error {
-	if err := ad.groups.rewriteConfig(); err != nil {
+	if err := ad.agent.RewriteConfig(); err != nil {
 		return fmt.Errorf("ERR error saving the cluster node config: %w", err)
 	}
 	return nil
@@ -173,7 +177,7 @@ func (ad *admin) SaveConfig(context.Context) error {
 // Replicate implements CLUSTER REPLICATE: this node, which holds nothing that would be
 // lost, becomes a member of the master's group.
 func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
-	ad.membership.awaitMasterInMap(ctx)
+	ad.membership.AwaitMasterInMap(ctx)
 	self := ad.topology.Self()
 	if m := ad.topology.Map(); master != self && m.GroupOf(master) == m.GroupOf(self) {
 		// This map may lack an earlier REPLICATE of unknown outcome, which this one is to undo.
@@ -187,21 +191,21 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	case target == nil:
 		return fmt.Errorf("ERR Unknown node %s", master)
 	case master == self:
-		return replyError(cluster.ErrReplicateSelf)
+		return process.ReplyError(cluster.ErrReplicateSelf)
 	case !mayHaveReplicas(m, target):
-		return replyError(cluster.ErrReplicateSlave)
-	case target.Group == ad.topology.myGroup(m) && m.Node(self).Leaving:
-		return clientError(slotmap.ErrLeaving)
-	case target.Group == ad.topology.myGroup(m):
+		return process.ReplyError(cluster.ErrReplicateSlave)
+	case target.Group == ad.topology.MyGroup(m) && m.Node(self).Leaving:
+		return process.ClientError(slotmap.ErrLeaving)
+	case target.Group == ad.topology.MyGroup(m):
 		return nil
 	}
 	if m.GroupOf(self).Master() == self {
-		if machine := ad.shard.machine(); m.Count(ad.topology.myGroup(m)) > 0 ||
+		if machine := ad.shard.Machine(); m.Count(ad.topology.MyGroup(m)) > 0 ||
 			machine != nil && (machine.Keys() > 0 || shardgroup.HasCompleteStage(machine)) {
-			return replyError(cluster.ErrReplicateFull)
+			return process.ReplyError(cluster.ErrReplicateFull)
 		}
 	}
-	if me := m.Node(self); me != nil && isLastLiveMember(m, me) {
+	if me := m.Node(self); me != nil && membership.IsLastLiveMember(m, me) {
 		return errOthersFailed
 	}
 	if err := ad.passWitness(ctx, target.Group); err != nil {
@@ -214,7 +218,7 @@ func (ad *admin) Replicate(ctx context.Context, master slotmap.NodeID) error {
 	if _, err := ad.change(ctx, move); err != nil {
 		return err
 	}
-	ad.groups.reconcile()
+	ad.agent.Reconcile()
 	return nil
 }
 
@@ -238,9 +242,9 @@ func (ad *admin) passWitness(ctx context.Context, id slotmap.GroupID) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
-	ad.until(ctx, func() bool {
+	ad.Until(ctx, func() bool {
 		g := ad.topology.Map().Group(id)
-		return g == nil || !slices.Contains(g.Former, self) || len(ad.groups.running(
+		return g == nil || !slices.Contains(g.Former, self) || len(ad.agent.Running(
 			func(g *shardgroup.Group) bool { return g.Witness() && g.ID() == id })) == 0
 	})
 	return nil
@@ -261,25 +265,25 @@ func (ad *admin) ChangeLibraries(ctx context.Context, c slotmap.Change) error {
 // Shutdown implements SHUTDOWN: the process is told to end; Stop hands over first.
 func (ad *admin) Shutdown(ctx context.Context, o server.ShutdownOptions) error {
 	if o.Abort {
-		return replyError("ERR No shutdown in progress.")
+		return process.ReplyError("ERR No shutdown in progress.")
 	}
 	if o.Save {
 		if err := ad.saves.saveLast(ctx, !o.Force); err != nil && !o.Force {
 			return err
 		}
 	}
-	ad.end()
+	ad.End()
 	return nil
 }
 
 // Sleep implements DEBUG SLEEP: the whole node stands still.
 func (ad *admin) Sleep(ctx context.Context, d time.Duration) {
-	ad.sleep.run(ad.ctx, d)
+	ad.sleep.run(ad.Ctx, d)
 }
 
 // SetActiveExpire implements server.Debugger.
 func (ad *admin) SetActiveExpire(on bool) {
-	if g := ad.shard.member(); g != nil {
+	if g := ad.shard.Member(); g != nil {
 		g.SetActiveExpire(on)
 	}
 }
@@ -287,7 +291,7 @@ func (ad *admin) SetActiveExpire(on bool) {
 // Reload implements server.Debugger. It writes a snapshot and loads it, and checks that both states
 // are equal; the loaded one is thrown away.
 func (ad *admin) Reload(context.Context) error {
-	m := ad.shard.machine()
+	m := ad.shard.Machine()
 	if m == nil {
 		return errNoData
 	}
@@ -321,7 +325,7 @@ func (ad *admin) ChangeUsers(ctx context.Context, c slotmap.Change) error {
 
 // userFile is the path of the aclfile; a relative one begins at dir.
 func (ad *admin) userFile() string {
-	cfg := ad.config.Load()
+	cfg := ad.Config.Load()
 	if path := cfg.Security.ACLFile; filepath.IsAbs(path) {
 		return path
 	}
@@ -343,11 +347,11 @@ func (ad *admin) WriteUserFile(content []byte) error {
 }
 
 // errNoConfigFile is Redis' text.
-var errNoConfigFile = replyError("ERR The server is running without a config file")
+var errNoConfigFile = process.ReplyError("ERR The server is running without a config file")
 
 // ReadConfigFile implements server.ConfigFile.
 func (ad *admin) ReadConfigFile() ([]byte, error) {
-	path := ad.config.Load().File
+	path := ad.Config.Load().File
 	if path == "" {
 		return nil, errNoConfigFile
 	}
@@ -357,7 +361,7 @@ func (ad *admin) ReadConfigFile() ([]byte, error) {
 // WriteConfigFile implements server.ConfigFile: the file is replaced as a whole or not
 // at all, also when the power fails.
 func (ad *admin) WriteConfigFile(content []byte) error {
-	path := ad.config.Load().File
+	path := ad.Config.Load().File
 	if path == "" {
 		return errNoConfigFile
 	}
@@ -378,13 +382,13 @@ func (ad *admin) WriteConfigFile(content []byte) error {
 // data it still has; nil if there is none. REPLICATE cannot prevent that case: the others may die
 // while it is carried out.
 func (ad *admin) leaderlessFormer(m *slotmap.Map) *slotmap.Group {
-	for _, g := range ad.groups.running(nil) {
+	for _, g := range ad.agent.Running(nil) {
 		group := m.Group(g.ID())
-		if group != nil && group.ID != ad.topology.myGroup(m) && !g.Witness() && g.Leader() == "" {
+		if group != nil && group.ID != ad.topology.MyGroup(m) && !g.Witness() && g.Leader() == "" {
 			return group
 		}
 	}
 	return nil
 }
 
-var errNoData = replyError("ERR this node holds no data of a group")
+var errNoData = process.ReplyError("ERR this node holds no data of a group")

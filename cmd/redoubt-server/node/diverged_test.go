@@ -63,7 +63,7 @@ func (c *crowd) until(what string, ok func() bool) {
 func (c *crowd) set(n *Node, key, value string) error {
 	op := fsm.Op{Args: [][]byte{[]byte("SET"), []byte(key), []byte(value)},
 		Slot: int32(slotmap.KeySlot([]byte(key)))}
-	op.Spec, _ = n.groups.table.Resolve(op.Args)
+	op.Spec, _ = n.agent.Table.Resolve(op.Args)
 	w := new(resp.Writer)
 	r := &fsm.Request{Ops: []fsm.Op{op}, W: w,
 		Refuse: func(w *resp.Writer, _ *fsm.Op) { w.Error("ERR refused") }}
@@ -116,7 +116,7 @@ func TestDivergedReplicaRejoins(t *testing.T) {
 			})
 		}
 		c.until("all vote", func() bool {
-			g := master.shard.member()
+			g := master.shard.Member()
 			return g.Replica().Configuration().Voters() == 3 && master.Unsettled() == ""
 		})
 		for i := range 100 {
@@ -128,7 +128,7 @@ func TestDivergedReplicaRejoins(t *testing.T) {
 		if s := master.Groups()[1]; s.Compared == 0 || s.Mismatches != 0 {
 			t.Fatalf("before the damage: compared up to %d, %d mismatches", s.Compared, s.Mismatches)
 		}
-		if !bad.shard.machine().Damage([]byte("key:7")) {
+		if !bad.shard.Machine().Damage([]byte("key:7")) {
 			t.Fatal("no damage was done")
 		}
 		<-bad.Done()
@@ -162,8 +162,8 @@ func TestDivergedReplicaRejoins(t *testing.T) {
 		}
 		nodes = append(nodes, back)
 		c.until("it has the state of the others", func() bool {
-			m := back.shard.machine()
-			return m != nil && m.Applied() > 0 && m.Sample() == master.shard.machine().Sample()
+			m := back.shard.Machine()
+			return m != nil && m.Applied() > 0 && m.Sample() == master.shard.Machine().Sample()
 		})
 	})
 }

@@ -54,13 +54,13 @@ func (ad *admin) awaitEverywhere(ctx context.Context, m *slotmap.Map) {
 			continue
 		}
 		calls.Go(func() {
-			_, err := ad.bus.Call(ctx, n.ServerID(), methodAwaitMap, version)
+			_, err := ad.Bus.Call(ctx, n.ServerID(), methodAwaitMap, version)
 			if err != nil && !time.Now().Before(deadline) {
 				ad.late.add(n.ID)
 			}
 		})
 	}
-	_ = ad.topology.awaitSaved(ctx)
+	_ = ad.topology.AwaitSaved(ctx)
 	calls.Wait()
 }
 
@@ -85,7 +85,7 @@ func (n *Node) serveAwaitMap(
 	if frontend := n.frontend.Load(); frontend != nil {
 		frontend.EnforceUsers(ctx)
 	}
-	return nil, t.awaitSaved(ctx)
+	return nil, t.AwaitSaved(ctx)
 }
 
 // lateNodes are the nodes that have missed everywhereTimeout within the last lateNodePause.

@@ -37,7 +37,7 @@ func TestWitnessIsTakenBackAsItGoes(t *testing.T) {
 			time.Sleep(pause) // the group follows
 		}
 		member := func(n *Node) *shardgroup.Group {
-			return n.groups.running(func(g *shardgroup.Group) bool { return g.ID() == group })[0]
+			return n.agent.Running(func(g *shardgroup.Group) bool { return g.ID() == group })[0]
 		}
 		votes := func() bool {
 			id := meta.Map().Node(witness.Self()).WitnessID()
@@ -71,7 +71,7 @@ func TestWitnessIsTakenBackAsItGoes(t *testing.T) {
 			t.Fatal("the witness was not taken back")
 		}
 		time.Sleep(time.Second) // the answer arrives
-		if !slices.Contains(witness.groups.running(nil), before) {
+		if !slices.Contains(witness.agent.Running(nil), before) {
 			t.Error("a witness that has a vote has removed its log")
 		}
 	})

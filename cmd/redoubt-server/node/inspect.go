@@ -9,8 +9,11 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/metaraft"
+	"github.com/redoubtdb/redoubt/metaraft/agent"
 	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/metaraft/recovery"
+	"github.com/redoubtdb/redoubt/metaraft/topology"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/resp/server/info"
@@ -22,12 +25,12 @@ import (
 
 // inspector shows what runs inside this node.
 type inspector struct {
-	*process
+	*process.Process
 	identity  *identity.Identity
-	topology  *topology
-	addresses *addresses
+	topology  *topology.Topology
+	addresses *topology.Addresses
 	shard     *shard
-	groups    *groups
+	agent     *agent.Agent
 	saves     *saves
 	waits     [measures]replicaWaits
 }
@@ -37,9 +40,9 @@ var _ server.Inspector = (*inspector)(nil)
 // Persistence implements server.Inspector.
 func (in *inspector) Persistence() info.Persistence {
 	p := in.saves.status()
-	p.DiskFull = in.groups.diskRoom() < 0
-	if size := in.groups.setAside.Load(); size != nil {
-		p.SetAsideStores, p.SetAsideBytes = size.stores, size.bytes
+	p.DiskFull = in.agent.DiskRoom() < 0
+	if size := in.agent.SetAside.Load(); size != nil {
+		p.SetAsideStores, p.SetAsideBytes = size.Stores, size.Bytes
 	}
 	return p
 }
@@ -49,19 +52,19 @@ func (in *inspector) Persistence() info.Persistence {
 func (in *inspector) Groups() []cluster.GroupStatus {
 	var out []cluster.GroupStatus
 	m := in.topology.Map()
-	if member := in.topology.metaMember(); member != nil {
+	if member := in.topology.MetaMember(); member != nil {
 		status := in.statusOf(member.Replica(), cluster.GroupMeta, "", m)
 		status.Pending = member.Pending()
 		out = append(out, status)
 	}
-	own := in.topology.myGroup(m)
-	if g := m.Group(own); g != nil && g.Recovery != nil && in.shard.member() == nil {
+	own := in.topology.MyGroup(m)
+	if g := m.Group(own); g != nil && g.Recovery != nil && in.shard.Member() == nil {
 		out = append(out, cluster.GroupStatus{
 			Kind: cluster.GroupData, ID: own, State: "sealed", Pending: recovery.Advice(m, g),
 		})
 	}
 	var others []cluster.GroupStatus
-	for _, g := range in.groups.runningNow() {
+	for _, g := range in.agent.RunningNow() {
 		switch {
 		case g.ID() == own && !g.Witness():
 			status := in.statusOf(g.Replica(), cluster.GroupData, own, m)
@@ -79,9 +82,9 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 			others = append(others, in.statusOf(g.Replica(), cluster.GroupWitness, g.ID(), m))
 		}
 	}
-	if in.addresses.awaitsPeer() { // the cause of whatever else is pending
+	if in.addresses.AwaitsPeer() { // the cause of whatever else is pending
 		for i := range out {
-			out[i].Pending = whyNoPeer
+			out[i].Pending = topology.WhyNoPeer
 		}
 	}
 	return append(out, others...)
@@ -110,7 +113,7 @@ func (in *inspector) statusOf(
 		member := cluster.MemberStatus{Node: node, ServerID: srv.ID, Voter: srv.Voter,
 			LastContact: -1}
 		member.Witness = slotmap.IsWitnessID(srv.ID)
-		member.Unreachable = in.groups.isUnreachable(node)
+		member.Unreachable = in.agent.IsUnreachable(node)
 		if p, ok := progress[srv.ID]; ok {
 			member.Matched = p.Matched
 			if !p.LastContact.IsZero() {
@@ -128,7 +131,7 @@ func (in *inspector) statusOf(
 // Links implements server.Inspector.
 func (in *inspector) Links() []cluster.LinkInfo {
 	var out []cluster.LinkInfo
-	for _, l := range in.bus.Links() {
+	for _, l := range in.Bus.Links() {
 		out = append(out, cluster.LinkInfo{Outgoing: l.Outgoing, Node: slotmap.NodeID(l.Peer.Node),
 			Created: l.Since})
 	}
@@ -151,7 +154,7 @@ func (in *inspector) Verify(ctx context.Context) ([]cluster.VerifyResult, error)
 			continue
 		}
 		if verify.Mismatch(digests) {
-			in.log.Error("THE MEMBERS OF A GROUP HAVE DIFFERENT STATES", "group", g.ID,
+			in.Log.Error("THE MEMBERS OF A GROUP HAVE DIFFERENT STATES", "group", g.ID,
 				"digests", digests)
 		}
 		for _, d := range digests {
@@ -165,14 +168,14 @@ func (in *inspector) Verify(ctx context.Context) ([]cluster.VerifyResult, error)
 func (in *inspector) verifyGroup(
 	ctx context.Context, m *slotmap.Map, g *slotmap.Group,
 ) ([]verify.Digest, error) {
-	if own := in.shard.member(); own != nil && own.ID() == g.ID && own.Leading() {
+	if own := in.shard.Member(); own != nil && own.ID() == g.ID && own.Leading() {
 		return own.Verify(ctx)
 	}
 	leader := m.Node(g.Master())
 	if leader == nil {
 		return nil, fmt.Errorf("the group has no leader")
 	}
-	body, err := in.bus.Call(ctx, leader.ServerID(), shardgroup.MethodOf(g, "verify"), nil)
+	body, err := in.Bus.Call(ctx, leader.ServerID(), shardgroup.MethodOf(g, "verify"), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -192,26 +195,26 @@ type dataInspector struct{ *inspector }
 var _ server.DataInspector = dataInspector{}
 
 func (d dataInspector) Keys() (keys, expires int) {
-	if m := d.shard.machine(); m != nil {
+	if m := d.shard.Machine(); m != nil {
 		return m.Keys(), m.Expires()
 	}
 	return 0, 0
 }
 
 func (d dataInspector) Stats() server.KeyStats {
-	hits, misses := d.groups.stats.Lookups()
+	hits, misses := d.agent.Stats.Lookups()
 	stats := server.KeyStats{Hits: hits, Misses: misses,
-		Expired: d.groups.stats.Expired(), Evicted: d.groups.stats.Evicted(),
-		Loaded: d.groups.stats.Loaded(), Expiry: d.groups.stats.Expiry()}
-	stats.ExcessNanos, stats.CurrentExcessNanos = d.groups.stats.ExcessNanos()
-	if m := d.shard.machine(); m != nil {
+		Expired: d.agent.Stats.Expired(), Evicted: d.agent.Stats.Evicted(),
+		Loaded: d.agent.Stats.Loaded(), Expiry: d.agent.Stats.Expiry()}
+	stats.ExcessNanos, stats.CurrentExcessNanos = d.agent.Stats.ExcessNanos()
+	if m := d.shard.Machine(); m != nil {
 		stats.Bytes = m.Bytes()
 	}
 	return stats
 }
 
 func (d dataInspector) Databases() (sizes []info.Database) {
-	if m := d.shard.machine(); m != nil {
+	if m := d.shard.Machine(); m != nil {
 		for _, s := range m.Databases() {
 			sizes = append(sizes, info.Database{Number: s.Database, Keys: s.Keys,
 				Expires: s.Expires, MeanExpiry: s.MeanExpiry})
@@ -224,33 +227,33 @@ func (d dataInspector) Databases() (sizes []info.Database) {
 // delete from a slot that it no longer serves.
 
 func (d dataInspector) CountKeysInSlot(database uint32, slot uint16) int {
-	if m := d.shard.machine(); m != nil && serves(m, slot) {
+	if m := d.shard.Machine(); m != nil && serves(m, slot) {
 		return m.CountKeys(database, slot)
 	}
 	return 0
 }
 
 func (d dataInspector) BytesInSlot(slot uint16) int64 {
-	if m := d.shard.machine(); m != nil && serves(m, slot) {
+	if m := d.shard.Machine(); m != nil && serves(m, slot) {
 		return m.SlotBytes(slot)
 	}
 	return 0
 }
 
 func (d dataInspector) HasRoom(bytes int64) bool {
-	m := d.shard.machine()
+	m := d.shard.Machine()
 	return m == nil || m.HasRoom(bytes)
 }
 
 func (d dataInspector) KeysInSlot(database uint32, slot uint16, count int) [][]byte {
-	if m := d.shard.machine(); m != nil && serves(m, slot) {
+	if m := d.shard.Machine(); m != nil && serves(m, slot) {
 		return m.SlotKeys(database, slot, count)
 	}
 	return nil
 }
 
 func (d dataInspector) Loading() bool {
-	g := d.shard.member()
+	g := d.shard.Member()
 	return g != nil && !g.HasCaughtUp() && d.shard.shownAsMaster(g) &&
 		d.topology.Map().Count(g.ID()) > 0
 }
@@ -262,7 +265,7 @@ func serves(m *fsm.Machine, slot uint16) bool {
 
 func (d dataInspector) Replication() cluster.ReplicationStatus {
 	var s cluster.ReplicationStatus
-	g := d.shard.member()
+	g := d.shard.Member()
 	if g == nil {
 		return s
 	}
@@ -293,7 +296,7 @@ func (d dataInspector) Replication() cluster.ReplicationStatus {
 		status := cluster.ReplicaStatus{Node: node, Offset: p.Matched}
 		if !p.LastContact.IsZero() {
 			status.Lag = time.Since(p.LastContact)
-			status.Online = status.Lag < d.nodeTimeout() && p.Voter && !p.Delivery.After(p.LastContact)
+			status.Online = status.Lag < d.NodeTimeout() && p.Voter && !p.Delivery.After(p.LastContact)
 		}
 		s.Replicas = append(s.Replicas, status)
 	}
@@ -322,7 +325,7 @@ func (in *inspector) groupPending() string {
 	if me == nil {
 		return "this node is not in its map"
 	}
-	g := in.shard.member()
+	g := in.shard.Member()
 	if g == nil || g.ID() != me.Group {
 		return "its group does not run"
 	}
@@ -378,12 +381,12 @@ func (in *inspector) slotsPending(m *slotmap.Map, g *shardgroup.Group) string {
 	if !g.Leading() {
 		return ""
 	}
-	switch gates := in.shard.compareGates(m, g.ID()); {
-	case gates.missed:
+	switch gates := in.shard.CompareGates(m, g.ID()); {
+	case gates.Missed:
 		return shardgroup.ErrMissedSteps.Error()
-	case !gates.all:
+	case !gates.All:
 		return "slots are not served yet"
-	case gates.formerKeys || len(g.Machine().Stages()) > 0:
+	case gates.FormerKeys || len(g.Machine().Stages()) > 0:
 		return "keys of slots are on their way"
 	}
 	return ""
@@ -401,8 +404,8 @@ func (in *inspector) leaderPending(m *slotmap.Map, g *shardgroup.Group) string {
 			"if it is gone for good, send CLUSTER FAILOVER TAKEOVER"
 	}
 	switch group := m.Group(g.ID()); {
-	case in.shard.knownLeader() != "":
-	case g.Replica().LeaderSilence() < detectionTimeouts*in.nodeTimeout():
+	case in.shard.KnownLeader() != "":
+	case g.Replica().LeaderSilence() < detectionTimeouts*in.NodeTimeout():
 	case masterLostData(m, g):
 		return why + ", and its master has lost its data: start its nodes that are down; " +
 			"if no majority has kept its data, send this node CLUSTER FAILOVER TAKEOVER"

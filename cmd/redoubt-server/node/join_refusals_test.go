@@ -6,6 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/redoubtdb/redoubt/metaraft/membership"
 	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -31,7 +32,7 @@ func pairAndGuest(t *testing.T) (member, guest *Node) {
 // MEET reports a refusal that lasts, whichever of the two nodes gets the command.
 func TestMeetReportsLastingRefusals(t *testing.T) {
 	change := func(n *Node, c slotmap.Change) error {
-		_, err := n.topology.Change(n.ctx, c)
+		_, err := n.topology.Change(n.Ctx, c)
 		return err
 	}
 	library := func(code slotmap.Text) slotmap.Change {
@@ -60,7 +61,7 @@ func TestMeetReportsLastingRefusals(t *testing.T) {
 				member.membership.Meet(t.Context(), machineOf(2), 7000, 0),
 				guest.membership.Meet(t.Context(), machineOf(0), 7000, 0),
 			} {
-				if !errors.Is(err, errRefused) || !strings.Contains(err.Error(), reason) {
+				if !errors.Is(err, membership.ErrRefused) || !strings.Contains(err.Error(), reason) {
 					t.Errorf("side %d: got %v, want %q", side, err, reason)
 				}
 			}

@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/membership"
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
@@ -86,12 +88,12 @@ func TestCommandsDuringAJoin(t *testing.T) {
 		{"FORGET late", showsBoth, forget, nil},
 		{"FUNCTION FLUSH spares the cluster", asksToJoin, func(t *testing.T, joiner, _ *Node) error {
 			return joiner.admin.ChangeLibraries(t.Context(), slotmap.SetLibraries(nil))
-		}, errChanging},
+		}, process.ErrChanging},
 		{"users of the former cluster", asksToJoin, func(t *testing.T, joiner, _ *Node) error {
 			users := []*slotmap.User{{Name: "default", Rules: "on nopass ~* &* +@all"}}
 			change := slotmap.ChangeUsers(users, nil, joiner.Map().Version)
 			change.Cluster = joiner.Map().ClusterID
-			joiner.membership.untilJoined(t.Context(), func() bool { return showsBoth(joiner) })
+			joiner.membership.UntilJoined(t.Context(), func() bool { return showsBoth(joiner) })
 			return joiner.admin.ChangeUsers(t.Context(), change)
 		}, slotmap.ErrVersion},
 		{"users are decided anew", asksToJoin, func(t *testing.T, joiner, _ *Node) error {
@@ -158,7 +160,7 @@ func TestRingOfMeetings(t *testing.T) {
 			script.Wait()
 			time.Sleep(time.Minute) // virtual: all meetings are over
 			known, err := len(nodes[0].Map().Nodes()), errors.Join(errs[:]...)
-			if (known < len(nodes)) != errors.Is(err, errTwoClusters) {
+			if (known < len(nodes)) != errors.Is(err, membership.ErrTwoClusters) {
 				t.Errorf("%d nodes are together, and the answers were: %v", known, err)
 			}
 		})

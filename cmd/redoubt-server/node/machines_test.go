@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/membership"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
@@ -136,7 +137,7 @@ func meetMachines(t *testing.T, n int) (c *machines, leader int) {
 	return c, slices.IndexFunc(c.nodes[:n], leadsMetadata)
 }
 
-func leadsMetadata(n *Node) bool { return n.topology.metaMember().IsLeader() }
+func leadsMetadata(n *Node) bool { return n.topology.MetaMember().IsLeader() }
 
 // refusesReset resets a node, calls strike as soon as due reports true, and wants RESET refused.
 func (c *machines) refusesReset(n *Node, due func() bool, strike func()) {
@@ -149,7 +150,7 @@ func (c *machines) refusesReset(n *Node, due func() bool, strike func()) {
 		}
 	}
 	strike()
-	if err := <-answer; !errors.Is(err, ErrStillLeaving) {
+	if err := <-answer; !errors.Is(err, membership.ErrStillLeaving) {
 		c.t.Errorf("RESET: %v", err)
 	}
 }
@@ -172,7 +173,7 @@ func TestResetWhileTwoVotersAreLeft(t *testing.T) {
 		c.nodes[(leader+2)%3].Kill()
 		time.Sleep(5 * time.Second)
 		c.network.Delay(machineOf(leader+1), machineOf(leader), 50*time.Millisecond)
-		member := leaves.topology.metaMember().Replica()
+		member := leaves.topology.MetaMember().Replica()
 		c.refusesReset(leaves, func() bool { return member.Configuration().Voters() == 2 },
 			c.nodes[leader].Kill)
 		c.start(leader)
@@ -188,11 +189,12 @@ func TestResetThatDoesNotHearOfItsLeaving(t *testing.T) {
 		c.nodes[(leader+2)%3].Kill()
 		time.Sleep(5 * time.Second)
 		c.network.Delay(machineOf(leader+1), machineOf(leader), 50*time.Millisecond)
-		member := leaves.topology.metaMember().Replica()
+		member := leaves.topology.MetaMember().Replica()
 		last := member.LastIndex() // RESET commits an empty change first
 		c.refusesReset(leaves, func() bool { return member.LastIndex() > last+1 },
 			func() { c.network.Cut(machineOf(leader), machineOf(leader+1)) })
-		if err := leaves.membership.Reset(t.Context(), false); !errors.Is(err, ErrCannotLeave) {
+		err := leaves.membership.Reset(t.Context(), false)
+		if !errors.Is(err, membership.ErrCannotLeave) {
 			t.Errorf("RESET once more: %v", err)
 		}
 		c.network.HealAll()
@@ -207,7 +209,7 @@ func TestResetWhileNobodyCanTakeTheVote(t *testing.T) {
 		free := make(chan struct{})
 		c.disks[1-leader].(*memstore.Memory).SetFault(func(_, _ string) error { <-free; return nil })
 		err := c.nodes[leader].membership.Reset(t.Context(), false)
-		if !errors.Is(err, ErrStillLeaving) {
+		if !errors.Is(err, membership.ErrStillLeaving) {
 			t.Errorf("RESET: %v", err)
 		}
 		close(free)
@@ -227,7 +229,7 @@ func TestCommandsRightAfterAFailover(t *testing.T) {
 			if err := heir.admin.Failover(t.Context(), cluster.FailoverGraceful); err != nil {
 				t.Fatal(err)
 			}
-			old.untilTimeout(t.Context(), func() bool { return old.shard.Leader() == heir.Self() })
+			old.UntilTimeout(t.Context(), func() bool { return old.shard.Leader() == heir.Self() })
 			var err error
 			if command == "FORGET" {
 				err = heir.membership.Forget(t.Context(), old.Self())

@@ -5,11 +5,12 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-var errNoMigration = replyError("ERR No such slot migration")
+var errNoMigration = process.ReplyError("ERR No such slot migration")
 
 // StartMigrations implements cluster.MigrationAdmin.
 func (ad *admin) StartMigrations(
@@ -20,7 +21,7 @@ func (ad *admin) StartMigrations(
 	begin := make([]slotmap.Migration, len(list))
 	for i, g := range list {
 		if len(g.Slots) == 0 {
-			return nil, replyError("ERR no slots to move")
+			return nil, process.ReplyError("ERR no slots to move")
 		}
 		g.ID, g.From, g.Began = identity.NewID(), m.Owner(g.Slots[0].Start), now
 		begin[i], ids = g, append(ids, g.ID)
@@ -79,14 +80,14 @@ func (ad *admin) AwaitMigration(ctx context.Context, id string) (slotmap.Migrati
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return slotmap.Migration{}, errTimedOut
+			return slotmap.Migration{}, process.ErrTimedOut
 		}
 	}
 }
 
 // MigrationProgress implements cluster.MigrationAdmin.
 func (ad *admin) MigrationProgress(id string) (p cluster.MigrationProgress, ok bool) {
-	g := ad.shard.member()
+	g := ad.shard.Member()
 	if g == nil {
 		return p, false
 	}

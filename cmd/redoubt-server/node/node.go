@@ -1,38 +1,18 @@
-// Package node is the composition root: it makes one Redoubt process out of its parts (storage,
-// bus, metadata group, data groups, frontend) and is importable, so that tests run whole clusters
+// Package node makes one Redoubt process out of its parts: storage, bus, the control plane under
+// metaraft/, the data groups and the frontend. It is importable, so that tests run whole clusters
 // in one process.
 //
-// A Node is made of these, each of which uses only those above it:
+// Besides the wiring it has the adapters by which the frontend reaches those parts:
 //
-//   - process: configuration, goroutines, the end (process.go, ports.go)
-//   - identity: who this node is, in the cluster config file and in the data directory
-//     (metaraft/identity)
-//   - topology: the newest map (topology.go)
-//   - addresses: where this node and the others are found (addresses.go, own_host.go), and when
-//     they see this node's stamp (stamps.go)
-//   - shard: this node's own data group, as the frontend uses it (shard.go)
-//   - groups: which members of Raft groups run here, and in which cluster (groups.go, cluster.go,
-//     restart.go)
+//   - shard: commands with keys (shard.go)
+//   - admin: commands that change the cluster (admin.go, failover.go, migrate.go, recover.go)
 //   - saves: snapshots on demand (saves.go)
-//   - membership: how the node joins, leaves and comes back without its data (join.go, forget.go,
-//     reset.go, rejoin.go), how it asks others for their maps
-//     (newer_maps.go), who may speak to it (protect.go), who is at its peers' addresses
-//     (displaced.go), and whether clients reach a master that is marked as failed
-//     (marked_masters.go)
-//   - admin: what the other commands change (admin.go, failover.go, migrate.go)
 //   - inspector: what the frontend shows (inspect.go)
 //   - peers: where published messages go (publish.go)
 //
 // What only simulations ask of a Node is in simulation.go.
 //
-// Invariants:
-//   - A node whose disk was lost never speaks under its old incarnation.
-//   - A group's data is removed only when the committed map, and the group's own configuration, no
-//     longer name this node.
-//   - Start and Stop mirror each other; every goroutine is waited for.
-//
-// Lock order: groups.mu, then identity.mu or topology.mu. None is held while waiting for consensus
-// except groups.mu during a change of cluster, which nothing else may interleave with.
+// Invariant: Start and Stop mirror each other, and every goroutine is waited for.
 package node
 
 import (
@@ -45,24 +25,31 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/lua"
+	"github.com/redoubtdb/redoubt/metaraft/agent"
 	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/metaraft/membership"
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/metaraft/recovery"
+	"github.com/redoubtdb/redoubt/metaraft/topology"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
+// Deps is what a node takes from the world around it.
+type Deps = process.Deps
+
 // Node is one running Redoubt process.
 type Node struct {
-	*process
+	*process.Process
 	identity   *identity.Identity
-	topology   *topology
-	addresses  *addresses
+	topology   *topology.Topology
+	addresses  *topology.Addresses
 	shard      *shard
-	groups     *groups
+	agent      *agent.Agent
 	saves      *saves
-	membership *membership
+	membership *membership.Membership
 	seeds      *recovery.Seeds
 	admin      *admin
 	inspector  *inspector
@@ -86,8 +73,8 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node: the command table: %w", err)
 	}
-	p := newProcess(d, cfg)
-	if p.ports, err = newPorts(p.ctx, d.Bus, cfg.Load(), d.Logger); err != nil {
+	p := process.New(d, cfg)
+	if p.Ports, err = newPorts(p.Ctx, d.Bus, cfg.Load(), d.Logger); err != nil {
 		return nil, err
 	}
 	if n, err = compose(p, table); err != nil {
@@ -99,29 +86,29 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 		return nil, err
 	}
 	// The groups' logs are opened before a client can connect.
-	n.addresses.tellPeersWhile(func() { n.groups.reconcile() })
+	n.addresses.TellPeersWhile(func() { n.agent.Reconcile() })
 	if err := n.Err(); err != nil {
 		n.shutdown()
 		return nil, err
 	}
 	if greeted { // a start that has failed before this, as on damaged files, is not counted
-		n.addresses.saveStamps(true)
+		n.addresses.SaveStamps(true)
 	}
-	n.wg.Go(func() { n.addresses.stampLoop(greeted, n.groups.progress) })
+	n.Goroutines.Go(func() { n.addresses.StampLoop(greeted, n.agent.Progress) })
 	if err := n.startFrontend(specs, engine); err != nil {
 		n.shutdown()
 		return nil, err
 	}
-	cfg.Subscribe(n.groups.configChanged)
-	n.wg.Go(n.groups.reconcileLoop)
-	n.wg.Go(func() { n.admin.recovery.Run(n.ctx) })
-	n.wg.Go(n.groups.saveMapLoop)
-	n.wg.Go(n.membership.newerMapLoop)
-	n.wg.Go(n.addresses.displacedLoop)
-	n.wg.Go(n.addresses.markedMastersLoop)
-	n.wg.Go(n.groups.ownMarkLoop)
-	n.wg.Go(n.saves.pointsLoop)
-	n.membership.resume()
+	cfg.Subscribe(n.agent.ConfigChanged)
+	n.Goroutines.Go(n.agent.ReconcileLoop)
+	n.Goroutines.Go(func() { n.admin.recovery.Run(n.Ctx) })
+	n.Goroutines.Go(n.agent.SaveMapLoop)
+	n.Goroutines.Go(n.membership.NewerMapLoop)
+	n.Goroutines.Go(n.addresses.DisplacedLoop)
+	n.Goroutines.Go(n.addresses.MarkedMastersLoop)
+	n.Goroutines.Go(n.agent.OwnMarkLoop)
+	n.Goroutines.Go(n.saves.pointsLoop)
+	n.membership.Resume()
 	return n, nil
 }
 
@@ -138,91 +125,91 @@ func scriptLog(log *slog.Logger) func(level int, text string) {
 }
 
 // compose finds out who this node is and makes its parts. Nothing runs yet.
-func compose(p *process, table *command.Table) (*Node, error) {
-	id, err := identity.Load(p.dep.Storage, p.newest, p.log)
+func compose(p *process.Process, table *command.Table) (*Node, error) {
+	id, err := identity.Load(p.Deps.Storage, p.Newest, p.Log)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", p.config.Load().Cluster.ConfigFile, err)
+		return nil, fmt.Errorf("%s: %w", p.Config.Load().Cluster.ConfigFile, err)
 	}
-	n, r := &Node{process: p, identity: id}, id.Record()
-	m, err := initialMap(p, r)
+	n, r := &Node{Process: p, identity: id}, id.Record()
+	m, err := agent.InitialMap(p, r)
 	if err != nil {
 		return nil, err
 	}
-	n.topology = newTopology(m, id, p.log, func(now *slotmap.Map) { n.groups.noteGenerations(now) })
-	if n.addresses, err = newAddresses(p, id, n.topology); err != nil {
+	n.topology = topology.New(m, id, p.Log, func(now *slotmap.Map) { n.agent.NoteGenerations(now) })
+	if n.addresses, err = topology.NewAddresses(p, id, n.topology); err != nil {
 		return nil, err
 	}
-	n.groups = newGroups(p, id, n.topology, n.addresses, table)
+	n.agent = agent.New(p, id, n.topology, n.addresses, table)
 	sleep := newDebugSleep()
 	n.shard = &shard{
-		ownGroup: n.groups.own, stale: p.staleReplicaReads, sleep: sleep, topology: n.topology,
-		nodeTimeout: p.nodeTimeout, awaits: n.addresses.awaitsPeer,
+		OwnGroup: n.agent.Own, stale: p.StaleReplicaReads, sleep: sleep, topology: n.topology,
+		nodeTimeout: p.NodeTimeout, awaits: n.addresses.AwaitsPeer,
 	}
-	n.saves = &saves{process: p, shard: n.shard}
-	n.membership = newMembership(p, id, n.topology, n.addresses, n.groups, n.frontend.Load)
+	n.saves = &saves{Process: p, shard: n.shard}
+	n.membership = membership.New(p, id, n.topology, n.addresses, n.agent, n.frontend.Load)
 	n.seeds = recovery.NewSeeds(recovery.SeedDeps{
-		Identity: n.identity, Storage: p.dep.Storage, Table: table, Room: p.diskRoom,
-		Engine:     func() string { return p.config.Load().Raft.LogEngine },
-		ReadSealed: n.groups.readSealed,
+		Identity: n.identity, Storage: p.Deps.Storage, Table: table, Room: p.DiskRoom,
+		Engine:     func() string { return p.Config.Load().Raft.LogEngine },
+		ReadSealed: n.agent.ReadSealed,
 	})
 	n.admin = &admin{
-		process: p, topology: n.topology, shard: n.shard, groups: n.groups, saves: n.saves,
+		Process: p, topology: n.topology, shard: n.shard, agent: n.agent, saves: n.saves,
 		membership: n.membership, sleep: sleep,
 		whole: recovery.NewCluster(recovery.ClusterDeps{
-			Identity: n.identity, Members: n.groups.sealing(), Seeds: n.seeds, Map: n.topology.Map,
-			Meta: n.topology.metaMember, BusAddr: n.addresses.busAddr, NodeTimeout: p.nodeTimeout,
-			Stop: n.stopAsLost, Logger: p.log,
+			Identity: n.identity, Members: n.agent.Sealing(), Seeds: n.seeds, Map: n.topology.Map,
+			Meta: n.topology.MetaMember, BusAddr: n.addresses.BusAddr, NodeTimeout: p.NodeTimeout,
+			Stop: n.stopAsLost, Logger: p.Log,
 		}),
 		recovery: recovery.NewGroup(recovery.GroupDeps{
-			Topology: n.topology, Seeds: n.seeds, Member: n.shard.member, Newest: p.newest,
-			NodeTimeout: p.nodeTimeout, Logger: p.log,
+			Topology: n.topology, Seeds: n.seeds, Member: n.shard.Member, Newest: p.Newest,
+			NodeTimeout: p.NodeTimeout, Logger: p.Log,
 		}),
 	}
 	n.inspector = &inspector{
-		process: p, identity: id, topology: n.topology, addresses: n.addresses, shard: n.shard,
-		groups: n.groups, saves: n.saves,
+		Process: p, identity: id, topology: n.topology, addresses: n.addresses, shard: n.shard,
+		agent: n.agent, saves: n.saves,
 	}
 	n.peers = &peers{
-		process: p, topology: n.topology, id: rand.Uint64(), queues: make(map[string]*queue),
+		Process: p, topology: n.topology, id: rand.Uint64(), queues: make(map[string]*queue),
 	}
 	return n, nil
 }
 
 // startCluster brings up the bus and the metadata group. Peers may call as soon as the bus
-// listens, so the callbacks in bus.Deps must be usable by then. greeted is from greetPeers.
+// listens, so the callbacks in bus.Deps must be usable by then. greeted is from GreetPeers.
 func (n *Node) startCluster() (greeted bool, err error) {
 	b, err := bus.Open(bus.Deps{
-		Network: sleepingNetwork{n.dep.Bus, n.admin.sleep}, Logger: n.log,
-		Self: n.identity.OnBus, Resolve: n.addresses.resolve, Admit: n.topology.admit,
-		Key: n.identity.Key, Password: n.password, AdmitStranger: n.membership.admitStranger,
-		AdmitOpenCall: n.membership.admitOpenCall, PasswordHint: hintPassword,
-		Stamps: n.addresses.shownStamps(), Files: n.config.Load().ReservedFiles(),
-		Harmless: n.addresses.isHarmless, HasLeft: n.membership.hasLeft,
+		Network: sleepingNetwork{n.Deps.Bus, n.admin.sleep}, Logger: n.Log,
+		Self: n.identity.OnBus, Resolve: n.addresses.Resolve, Admit: n.topology.Admit,
+		Key: n.identity.Key, Password: n.Password, AdmitStranger: n.membership.AdmitStranger,
+		AdmitOpenCall: n.membership.AdmitOpenCall, PasswordHint: membership.HintPassword,
+		Stamps: n.addresses.ShownStamps(), Files: n.Config.Load().ReservedFiles(),
+		Harmless: n.addresses.IsHarmless, HasLeft: n.membership.HasLeft,
 		Succeeds:    func(id string) bool { return n.topology.Map().Succeeds(id) },
 		OnRecovered: n.admin.whole.OnRecovered,
 	})
 	if err != nil {
 		return false, fmt.Errorf("opening the cluster bus: %w", err)
 	}
-	n.bus = b
-	n.addresses.handleCalls()
-	n.groups.handleCalls()
-	n.membership.handleCalls()
+	n.Bus = b
+	n.addresses.HandleCalls()
+	n.agent.HandleCalls()
+	n.membership.HandleCalls()
 	n.seeds.Handle(b)
 	n.admin.recovery.Handle(b)
 	n.admin.whole.Handle(b)
 	b.Handle(methodAwaitMap, n.serveAwaitMap)
-	if err := n.ports.Open(n.config.Load().Cluster.BusPort, b.Listen); err != nil {
+	if err := n.Ports.Open(n.Config.Load().Cluster.BusPort, b.Listen); err != nil {
 		return false, fmt.Errorf("opening the cluster bus: %w", err)
 	}
-	n.wg.Go(n.portsLoop)
-	n.groups.removeStrayStores()
-	greeted = n.addresses.greetPeers()
+	n.Goroutines.Go(n.portsLoop)
+	n.agent.RemoveStrayStores()
+	greeted = n.addresses.GreetPeers()
 	if err := n.Err(); err != nil {
 		return false, err
 	}
-	n.wg.Go(func() { n.admin.whole.Run(n.ctx) })
-	return greeted, n.groups.openMeta(n.topology.Map())
+	n.Goroutines.Go(func() { n.admin.whole.Run(n.Ctx) })
+	return greeted, n.agent.StartMeta()
 }
 
 // stopAsLost ends a node that a recovery has named lost.
@@ -231,17 +218,17 @@ func (n *Node) stopAsLost(note identity.Note) {
 		return
 	}
 	if err := n.identity.WriteNote(note); err != nil {
-		n.log.Error("it could not be noted that this node is lost", "error", err)
+		n.Log.Error("it could not be noted that this node is lost", "error", err)
 	}
-	n.fail(note.Explain(n.dep.Storage))
+	n.Fail(note.Explain(n.Deps.Storage))
 }
 
 // administration is what the frontend may change.
 type administration struct {
-	*membership
+	*membership.Membership
 	*admin
 	*saves
-	*addresses
+	*topology.Addresses
 }
 
 var _ server.Admin = administration{}
@@ -249,11 +236,11 @@ var _ server.Admin = administration{}
 // startFrontend opens the client port last, when everything that it needs is running.
 func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 	s, err := server.New(server.Deps{
-		Config: n.config, Topology: n.topology, Shard: n.shard, Inspect: n.inspector,
+		Config: n.Config, Topology: n.topology, Shard: n.shard, Inspect: n.inspector,
 		Admin: administration{n.membership, n.admin, n.saves, n.addresses},
-		Peers: n.peers, Events: n.groups.events,
-		Specs: specs, Scripts: engine, Log: n.log,
-		Databases: n.groups.databases, CrossSlots: n.groups.crossSlots, Dial: n.dep.Bus.Dial,
+		Peers: n.peers, Events: n.agent.Events,
+		Specs: specs, Scripts: engine, Log: n.Log,
+		Databases: n.agent.Databases, CrossSlots: n.agent.CrossSlots, Dial: n.Deps.Bus.Dial,
 		Time:      n.shard.trustedTime,
 		KeptUsers: func() []*slotmap.User { return n.identity.Record().Kept.Users },
 	})
@@ -263,18 +250,18 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 	n.server = s
 	mapKnown := make(chan struct{})
 	learnMap := func() {
-		n.membership.fetchMapAtStart()
+		n.membership.FetchMapAtStart()
 		n.frontend.Store(s)
 		close(mapKnown)
 	}
 	if len(n.topology.Map().Nodes()) < 2 {
 		learnMap() // there is no peer to wait for
 	} else {
-		n.wg.Go(learnMap)
+		n.Goroutines.Go(learnMap)
 	}
 	n.peers.handle(s)
-	n.wg.Go(n.slotsLoop)
-	cfg := n.config.Load()
+	n.Goroutines.Go(n.slotsLoop)
+	cfg := n.Config.Load()
 	if err := n.openClientPort(cfg.Network.Port, mapKnown, s.Serve); err != nil {
 		return err
 	}
@@ -288,7 +275,7 @@ func (n *Node) slotsLoop() {
 		changed := n.topology.Changed()
 		n.server.SlotsChanged()
 		select {
-		case <-n.ctx.Done():
+		case <-n.Ctx.Done():
 			return
 		case <-changed:
 		}
@@ -301,11 +288,11 @@ func (n *Node) Stop(ctx context.Context) {
 	if led {
 		n.awaitMoves(ctx)
 	}
-	n.groups.handOver(ctx)
+	n.agent.HandOver(ctx)
 	if led {
 		n.shard.redirect(ctx)
 	}
-	n.addresses.countStop(ctx)
+	n.addresses.CountStop(ctx)
 	n.shutdown()
 }
 
@@ -317,7 +304,7 @@ func (n *Node) awaitMoves(ctx context.Context) {
 		defer cancel()
 	}
 	if err := n.server.AwaitMoves(ctx); err != nil {
-		n.log.Warn("stopping while slots are on their way: keep this node's data", "error", err)
+		n.Log.Warn("stopping while slots are on their way: keep this node's data", "error", err)
 	}
 }
 
@@ -327,21 +314,21 @@ const writesGrace = time.Second
 
 // shutdown undoes Start in the opposite order; it copes with a half-started node.
 func (n *Node) shutdown() {
-	n.cancel()
-	n.end()
-	if g := n.shard.member(); g != nil {
+	n.Cancel()
+	n.End()
+	if g := n.shard.Member(); g != nil {
 		g.EndScripts()
 		defer time.AfterFunc(writesGrace, g.EndRequests).Stop()
 	}
 	if n.server != nil {
 		n.server.Close()
 	}
-	n.groups.close()
-	if n.bus != nil {
-		n.bus.Close()
+	n.agent.Close()
+	if n.Bus != nil {
+		n.Bus.Close()
 	}
-	n.wg.Wait()
-	if err := n.dep.Storage.Close(); err != nil {
-		n.log.Warn("closing the data directory", "error", err)
+	n.Goroutines.Wait()
+	if err := n.Deps.Storage.Close(); err != nil {
+		n.Log.Warn("closing the data directory", "error", err)
 	}
 }

@@ -13,10 +13,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/persistence/memstore"
+	"github.com/redoubtdb/redoubt/resp/server/bind"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
@@ -290,7 +290,7 @@ func TestRestartKeepsTheNetwork(t *testing.T) {
 		second.Kill()
 		second = start("10.0.0.2", disk)
 		time.Sleep(10 * time.Second) // it tells its peer its address
-		known := first.addresses.newest(first.Map().Node(second.Self()))
+		known := first.addresses.Newest(first.Map().Node(second.Self()))
 		if known.Host != "10.0.0.2" {
 			t.Errorf("it is known as %s", known.Host)
 		}
@@ -386,7 +386,7 @@ func TestAnnouncedAddressIsCorrected(t *testing.T) {
 		defer moved.Kill()
 		time.Sleep(time.Minute)
 		v := moved.addresses
-		err := v.config.Set([][2]string{{"cluster-announce-ip", "10.0.0.4"}}, config.SetOptions{},
+		err := v.Config.Set([][2]string{{"cluster-announce-ip", "10.0.0.4"}}, config.SetOptions{},
 			func(_, next *config.Config) error { return v.Announce(t.Context(), next.Cluster.Announce) })
 		if err != nil {
 			t.Fatal(err)
@@ -570,7 +570,7 @@ func TestRestartKeepsAUsableAddress(t *testing.T) {
 			second.Kill()
 			second = startDualStack(t, network, "2", tc.late, disk, "--bind", tc.bind)
 			time.Sleep(10 * time.Second) // it would have told another address by now
-			known := first.addresses.newest(first.Map().Node(second.Self()))
+			known := first.addresses.Newest(first.Map().Node(second.Self()))
 			if known.Host != tc.prefix+"2" || known.Failed {
 				t.Errorf("%s: it is known as %+v", tc.name, known)
 			}
@@ -600,12 +600,12 @@ func TestRestartKeepsTheAddressInASubnet(t *testing.T) {
 			second = startOn(t, on, peers, disk, "--port", "7000")
 			defer second.Kill()
 			time.Sleep(3 * time.Second) // until the former address is ready
-			if own := second.addresses.ownHost(); own != tc.want {
+			if own := second.addresses.OwnHost(); own != tc.want {
 				t.Errorf("calling from %s it takes %s at first", tc.source, own)
 			}
 			peers.set(tc.want + " " + tc.source + " " + tc.former)
 			time.Sleep(10 * time.Second) // it would have told another address by now
-			known := first.addresses.newest(first.Map().Node(second.Self()))
+			known := first.addresses.Newest(first.Map().Node(second.Self()))
 			if known.Host != tc.want {
 				t.Errorf("calling from %s it is known as %s", tc.source, known.Host)
 			}
@@ -741,12 +741,12 @@ func TestStartWithTheMapOfALoneNode(t *testing.T) {
 		n := startOn(t, on, withLoopback{on, "10.0.0.1"}, disk, "--port", "7000")
 		peer := startWithLoopback(t, network, "10.0.0.1", "7001")
 		defer peer.Kill()
-		if err := n.addresses.showHost(t.Context(), "127.0.0.1:17001"); err != nil {
+		if err := n.addresses.ShowHost(t.Context(), "127.0.0.1:17001"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second) // the map with that address is saved
 		alone, _ := disk.LoadConfig()
-		if _, err := peer.membership.meetOnceAsJoiner(t.Context(), "127.0.0.1:17000", nil); err != nil {
+		if _, err := peer.membership.MeetOnceAsJoiner(t.Context(), "127.0.0.1:17000", nil); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second) // the join ends

@@ -9,8 +9,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/redoubtdb/redoubt/cmd/redoubt-server/bind"
+	"github.com/redoubtdb/redoubt/metaraft/process"
+	"github.com/redoubtdb/redoubt/metaraft/topology"
 	"github.com/redoubtdb/redoubt/resp/server"
+	"github.com/redoubtdb/redoubt/resp/server/bind"
 	"github.com/redoubtdb/redoubt/resp/server/certs"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -28,7 +30,7 @@ const maxPort = 65535
 func Probe(network bus.Network, c *config.Config) error {
 	if port := c.Cluster.BusPort; port > maxPort {
 		return fmt.Errorf("the cluster bus would have port %d, which does not exist: "+
-			"set cluster-port, or a port up to %d", port, maxPort-busPortOffset)
+			"set cluster-port, or a port up to %d", port, maxPort-topology.BusPortOffset)
 	}
 	if err := certs.Check(&c.TLS); err != nil {
 		return err
@@ -84,15 +86,15 @@ func (n *Node) openClientPort(
 			return
 		}
 		if err := serve(l); err != nil && !errors.Is(err, server.ErrClosed) {
-			n.fail(fmt.Errorf("serving clients: %w", err))
+			n.Fail(fmt.Errorf("serving clients: %w", err))
 		}
 	}
-	return n.ports.Open(port, func(addr string) error {
-		l, err := n.dep.Listen(addr)
+	return n.Ports.Open(port, func(addr string) error {
+		l, err := n.Deps.Listen(addr)
 		if err != nil {
 			return fmt.Errorf("listening for clients: %w", err)
 		}
-		n.wg.Go(func() { accept(l) })
+		n.Goroutines.Go(func() { accept(l) })
 		return nil
 	})
 }
@@ -102,7 +104,7 @@ var _ bind.Machine = bus.TCPNetwork{}
 // machine makes a bind.Machine of any network. In a simulated one a name is an address.
 type machine struct{ network bus.Network }
 
-func (m machine) HasAddress(host string) bool { return !lacks(m.network, host) }
+func (m machine) HasAddress(host string) bool { return !topology.Lacks(m.network, host) }
 
 func (m machine) LookUp(ctx context.Context, name string) (string, error) {
 	if full, ok := m.network.(bind.Machine); ok {
@@ -113,7 +115,7 @@ func (m machine) LookUp(ctx context.Context, name string) (string, error) {
 
 // portsLoop opens the ports at addresses that come later, until the node stops.
 func (n *Node) portsLoop() {
-	for sleep(n.ctx, replica.UntilAligned(time.Second)) {
-		n.ports.Refresh(n.ctx)
+	for process.Sleep(n.Ctx, replica.UntilAligned(time.Second)) {
+		n.Ports.Refresh(n.Ctx)
 	}
 }

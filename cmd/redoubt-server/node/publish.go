@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/process"
+	"github.com/redoubtdb/redoubt/metaraft/topology"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -33,8 +35,8 @@ const (
 // another connection. So calls are numbered, and the receiver drops a call that arrives after a
 // newer one (senders).
 type peers struct {
-	*process
-	topology *topology
+	*process.Process
+	topology *topology.Topology
 	id       uint64 // of this process, for the numbers of its calls
 
 	mu     sync.Mutex // guards queues, what they hold, and calls
@@ -59,7 +61,7 @@ func (p *peers) Publish(sharded bool, channel, message []byte) {
 	if len(m.Nodes()) < 2 {
 		return
 	}
-	group, record := p.topology.myGroup(m), appendMessage(nil, sharded, channel, message)
+	group, record := p.topology.MyGroup(m), appendMessage(nil, sharded, channel, message)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, n := range m.Nodes() {
@@ -84,7 +86,7 @@ func (p *peers) enqueue(m *slotmap.Map, serverID string, record []byte) {
 	q.messages, q.bytes = append(q.messages, record), q.bytes+len(record)
 	if !q.sending {
 		q.sending = true
-		p.background(func() { p.send(serverID, q) })
+		p.Background(func() { p.send(serverID, q) })
 	}
 }
 
@@ -104,15 +106,15 @@ func (p *peers) send(serverID string, q *queue) {
 		if count == 0 {
 			return
 		}
-		ctx, cancel := context.WithTimeout(p.ctx, p.nodeTimeout())
-		_, err := p.bus.Call(ctx, serverID, methodPublish, body)
+		ctx, cancel := context.WithTimeout(p.Ctx, p.NodeTimeout())
+		_, err := p.Bus.Call(ctx, serverID, methodPublish, body)
 		cancel()
 		if errors.Is(err, bus.ErrNoMethod) { // that node is starting, and has no subscribers
 			err = nil
 		}
 		p.noteOutcome(serverID, q, count, err)
 		if err != nil {
-			sleep(p.ctx, unreachedPause)
+			process.Sleep(p.Ctx, unreachedPause)
 		}
 	}
 }
@@ -122,7 +124,7 @@ func (p *peers) send(serverID string, q *queue) {
 func (p *peers) take(q *queue) (body []byte, count int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(q.messages) == 0 || p.ctx.Err() != nil {
+	if len(q.messages) == 0 || p.Ctx.Err() != nil {
 		q.sending = false
 		return nil, 0
 	}
@@ -156,10 +158,10 @@ func (p *peers) noteOutcome(serverID string, q *queue, count int, err error) {
 	}
 	p.mu.Unlock()
 	switch {
-	case err != nil && !failing && p.ctx.Err() == nil:
-		p.log.Warn("published messages do not reach a node", "server", serverID, "error", err)
+	case err != nil && !failing && p.Ctx.Err() == nil:
+		p.Log.Warn("published messages do not reach a node", "server", serverID, "error", err)
 	case err == nil && before > 0:
-		p.log.Info("published messages reach a node again", "server", serverID, "lost", before)
+		p.Log.Info("published messages reach a node again", "server", serverID, "lost", before)
 	}
 }
 
@@ -171,7 +173,7 @@ func (p *peers) handle(s *server.Server) {
 			s.Deliver(sharded, channel, message)
 		})
 	}
-	p.bus.Handle(methodPublish,
+	p.Bus.Handle(methodPublish,
 		func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
 			return nil, known.take(ctx, from.ServerID(), body, deliver)
 		})

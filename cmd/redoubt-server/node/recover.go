@@ -4,14 +4,15 @@ import (
 	"context"
 	"errors"
 
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/metaraft/recovery"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // CLUSTER RECOVER and TAKEOVER. Package metaraft/recovery does the work.
 
-var errNoMetaLeader = replyError("ERR the metadata group has no leader: start its nodes, or, " +
-	"if most of them are gone for good, use CLUSTER RECOVER PREPARE")
+var errNoMetaLeader = process.ReplyError("ERR the metadata group has no leader: start its nodes, " +
+	"or, if most of them are gone for good, use CLUSTER RECOVER PREPARE")
 
 // PrepareRecovery implements cluster.Recovery.
 func (ad *admin) PrepareRecovery(
@@ -44,7 +45,7 @@ func (ad *admin) CancelRecovery(ctx context.Context, plan string) error {
 // takeover recovers this node's group, unless that has a master: then hasMaster is true.
 func (ad *admin) takeover(ctx context.Context) (hasMaster bool, err error) {
 	if !ad.awaitMetaLeader(ctx) {
-		g := ad.shard.member()
+		g := ad.shard.Member()
 		if g != nil && g.Leader() != "" && g.Held() == 0 {
 			return true, nil
 		}
@@ -56,7 +57,7 @@ func (ad *admin) takeover(ctx context.Context) (hasMaster bool, err error) {
 
 // awaitMetaLeader reports whether the metadata group has a leader within a node time-out.
 func (ad *admin) awaitMetaLeader(ctx context.Context) bool {
-	return ad.untilTimeout(ctx, func() bool { return ad.topology.MetaLeader() != "" })
+	return ad.UntilTimeout(ctx, func() bool { return ad.topology.MetaLeader() != "" })
 }
 
 // recoveryError keeps the text of an error, which says what has become of the plan.
@@ -64,5 +65,5 @@ func recoveryError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return replyError("ERR " + err.Error())
+	return process.ReplyError("ERR " + err.Error())
 }

@@ -113,7 +113,7 @@ func (ws *replicaWaits) wake(matched []uint64, master bool) (left bool) {
 // returns how many have. It fails if another node leads, since only the leader knows their
 // progress.
 func (d dataInspector) WaitReplicas(ctx context.Context, want int) (int, error) {
-	g := d.shard.member()
+	g := d.shard.Member()
 	if g == nil {
 		return 0, nil
 	}
@@ -131,7 +131,7 @@ func acknowledgedIndex(g *shardgroup.Group) uint64 {
 
 // StateID implements server.SyncWaiter.
 func (d dataInspector) StateID() uint64 {
-	if g := d.shard.member(); g != nil {
+	if g := d.shard.Member(); g != nil {
 		return g.StateID()
 	}
 	return 0
@@ -141,7 +141,7 @@ func (d dataInspector) StateID() uint64 {
 func (d dataInspector) WaitSynced(
 	ctx context.Context, state uint64, want server.Copies,
 ) (have server.Copies, err error) {
-	g := d.shard.member()
+	g := d.shard.Member()
 	if g == nil || g.StateID() != state {
 		return have, server.ErrNotMaster
 	}
@@ -152,7 +152,7 @@ func (d dataInspector) WaitSynced(
 		if d.StateID() != state {
 			return server.Copies{}, server.ErrNotMaster
 		}
-		if have.Covers(want) || err != nil || ctx.Err() != nil || d.ctx.Err() != nil {
+		if have.Covers(want) || err != nil || ctx.Err() != nil || d.Ctx.Err() != nil {
 			return have, err
 		}
 	}
@@ -176,17 +176,17 @@ func (d dataInspector) awaitIndex(
 	ctx context.Context, m measure, index uint64, want int,
 ) (int, error) {
 	have, err := d.countReplicas(m, index, want)
-	for have < want && err == nil && ctx.Err() == nil && d.ctx.Err() == nil {
+	for have < want && err == nil && ctx.Err() == nil && d.Ctx.Err() == nil {
 		w := &replicaWait{index: index, want: want, woken: make(chan struct{})}
 		if d.waits[m].begin(w) {
-			d.background(func() { d.watchReplicas(m) })
+			d.Background(func() { d.watchReplicas(m) })
 		}
 		// Count again: a replica may have advanced before the wait was registered.
 		if have, err = d.countReplicas(m, index, want); have < want && err == nil {
 			select {
 			case <-w.woken:
 			case <-ctx.Done():
-			case <-d.ctx.Done():
+			case <-d.Ctx.Done():
 			}
 			have, err = d.countReplicas(m, index, want)
 		}
@@ -200,7 +200,7 @@ func (d dataInspector) watchReplicas(m measure) {
 	poll := time.NewTicker(waitPollInterval)
 	defer poll.Stop()
 	for {
-		g, advanced := d.shard.member(), (<-chan struct{})(nil)
+		g, advanced := d.shard.Member(), (<-chan struct{})(nil)
 		if g != nil {
 			advanced = m.advanced(g) // before reading the progress, so as to miss none
 		}
@@ -210,7 +210,7 @@ func (d dataInspector) watchReplicas(m measure) {
 		select {
 		case <-advanced:
 		case <-poll.C:
-		case <-d.ctx.Done():
+		case <-d.Ctx.Done():
 			return
 		}
 	}
@@ -219,7 +219,7 @@ func (d dataInspector) watchReplicas(m measure) {
 // countReplicas counts the replicas that are known to have the log up to an index. It returns
 // ErrNotMaster if they are fewer than want and another node leads.
 func (d dataInspector) countReplicas(m measure, index uint64, want int) (n int, err error) {
-	for _, matched := range m.indexes(d.shard.member()) {
+	for _, matched := range m.indexes(d.shard.Member()) {
 		if matched >= index {
 			n++
 		}
@@ -232,7 +232,7 @@ func (d dataInspector) countReplicas(m measure, index uint64, want int) (n int, 
 
 // deposed reports whether another node leads this node's group.
 func (d dataInspector) deposed() bool {
-	leader := d.shard.knownLeader()
+	leader := d.shard.KnownLeader()
 	return leader != "" && leader != d.topology.Self()
 }
 

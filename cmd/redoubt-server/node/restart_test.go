@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/agent"
 	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
@@ -35,12 +36,12 @@ func TestFailedMembers(t *testing.T) {
 		if err := n.admin.AddSlots(context.Background(), allSlots()); err != nil {
 			t.Fatal(err)
 		}
-		group, meta := n.shard.member(), n.topology.metaMember()
+		group, meta := n.shard.Member(), n.topology.MetaMember()
 		stuck := fmt.Errorf("of a test: %w", replica.ErrTransferStuck)
-		n.groups.groupFailed(memberKeyOf(group), stuck)
-		n.groups.metaFailed(meta, stuck)
+		n.agent.GroupFailed(agent.MemberKeyOf(group), stuck)
+		n.agent.MetaFailed(meta, stuck)
 		time.Sleep(3 * time.Second)
-		if n.shard.member() == group || n.topology.metaMember() == meta {
+		if n.shard.Member() == group || n.topology.MetaMember() == meta {
 			t.Error("a member was not restarted")
 		}
 		if !n.Serves(0) {
@@ -51,7 +52,7 @@ func TestFailedMembers(t *testing.T) {
 			t.Errorf("the node ended: %v", n.Err())
 		default:
 		}
-		n.groups.groupFailed(memberKeyOf(group), errors.New("the disk"))
+		n.agent.GroupFailed(agent.MemberKeyOf(group), errors.New("the disk"))
 		<-n.Done()
 	})
 }
@@ -77,8 +78,8 @@ func TestRolledBackMember(t *testing.T) {
 				if err := n.admin.AddSlots(context.Background(), allSlots()); err != nil {
 					t.Fatal(err)
 				}
-				group := n.shard.member()
-				n.groups.groupFailed(memberKeyOf(group),
+				group := n.shard.Member()
+				n.agent.GroupFailed(agent.MemberKeyOf(group),
 					fmt.Errorf("of a test: %w", replica.ErrRolledBack))
 				if policy == "always" {
 					<-n.Done()
@@ -95,7 +96,7 @@ func TestRolledBackMember(t *testing.T) {
 					t.Fatalf("the node ended: %v", n.Err())
 				default:
 				}
-				now := n.shard.member()
+				now := n.shard.Member()
 				if now == group || now.Replica().LastIndex() != 0 ||
 					len(now.Replica().Configuration().Servers) != 0 {
 					t.Errorf("the member has not begun anew: %+v", now.Replica().Configuration())

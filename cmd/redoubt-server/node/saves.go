@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -19,19 +20,19 @@ import (
 
 // Redis' texts for what is under way already.
 var (
-	errSaving    = replyError("ERR Background save already in progress")
-	errRewriting = replyError("ERR Background append only file rewriting already in progress")
-	errNoSave    = replyError("ERR Another child process is active (AOF?): can't BGSAVE right now. " +
-		"Use BGSAVE SCHEDULE in order to schedule a BGSAVE whenever possible.")
+	errSaving    = process.ReplyError("ERR Background save already in progress")
+	errRewriting = process.ReplyError("ERR Background append only file rewriting already in progress")
+	errNoSave    = process.ReplyError("ERR Another child process is active (AOF?): can't BGSAVE " +
+		"right now. Use BGSAVE SCHEDULE in order to schedule a BGSAVE whenever possible.")
 )
 
-var errNoGroup = replyError("ERR this node has no data group at the moment: " +
+var errNoGroup = process.ReplyError("ERR this node has no data group at the moment: " +
 	"it may be starting, or rebuilding its group")
 
 // errNotRestored is returned when SAVE or BGSAVE comes before the log is applied.
-var errNotRestored = replyError("ERR the snapshot would lack keys: this node has yet to apply " +
-	"its log, for which its group needs a master. Try again, or stop the node and copy its data " +
-	"directory")
+var errNotRestored = process.ReplyError("ERR the snapshot would lack keys: this node has yet to " +
+	"apply its log, for which its group needs a master. Try again, or stop the node and copy its " +
+	"data directory")
 
 // errNoLogSpace is returned when a save is given up because the group's log waits for space.
 var errNoLogSpace = errors.New("no space left on device")
@@ -39,7 +40,7 @@ var errNoLogSpace = errors.New("no space left on device")
 // saves takes the snapshots for SAVE, BGSAVE, BGREWRITEAOF and the save points of the
 // configuration.
 type saves struct {
-	*process
+	*process.Process
 	shard *shard
 
 	mu      sync.Mutex // guards what follows
@@ -139,23 +140,23 @@ func (s *saves) Save(ctx context.Context) error {
 // whether it may save. An earlier snapshot would be a backup that lacks keys. A held member applies
 // no more, so it may save at once.
 func (s *saves) awaitRestored(ctx context.Context) bool {
-	g := s.shard.member()
+	g := s.shard.Member()
 	if g == nil {
 		return true // save returns errNoGroup
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.nodeTimeout())
+	ctx, cancel := context.WithTimeout(ctx, s.NodeTimeout())
 	defer cancel()
 	if !g.Leading() && g.Held() == 0 && g.Leader() != "" {
 		_ = g.CatchUp(ctx) // WAIT counts entries that are not applied yet; without a master, go on
 	}
-	return s.until(ctx, func() bool { return g.Leading() || g.Held() != 0 || g.Replica().Restored() })
+	return s.Until(ctx, func() bool { return g.Leading() || g.Held() != 0 || g.Replica().Restored() })
 }
 
 // saveLast implements SHUTDOWN SAVE. It may wait for a save that is running. It saves whatever the
 // state has, so that a node whose group has no master can stop too.
 func (s *saves) saveLast(ctx context.Context, mayWait bool) error {
 	begin := func() bool { return s.begin(savesAll) == noSave }
-	if !begin() && (!mayWait || !s.until(ctx, begin)) {
+	if !begin() && (!mayWait || !s.Until(ctx, begin)) {
 		return errSaving
 	}
 	return s.save(savesAll)
@@ -201,7 +202,7 @@ func (s *saves) BackgroundRewrite(context.Context) error {
 
 // WriteData implements server.DataWriter.
 func (s *saves) WriteData(ctx context.Context, w io.Writer) error {
-	g := s.shard.member()
+	g := s.shard.Member()
 	if g == nil {
 		return errNoGroup
 	}
@@ -210,16 +211,17 @@ func (s *saves) WriteData(ctx context.Context, w io.Writer) error {
 	case !errors.Is(err, shardgroup.ErrNotRun):
 		return err
 	case s.shard.Leader() == "":
-		return replyError(resp.ErrClusterDown)
+		return process.ReplyError(resp.ErrClusterDown)
 	}
-	return replyError("ERR this node cannot confirm that it has all acknowledged writes, try again")
+	return process.ReplyError("ERR this node cannot confirm that it has all acknowledged writes, " +
+		"try again")
 }
 
 // run saves on a goroutine of its own. The caller has begun it.
 func (s *saves) run(kind saveKind) {
-	s.background(func() {
+	s.Background(func() {
 		if err := s.save(kind); err != nil {
-			s.log.Error("the background snapshot failed", "error", err)
+			s.Log.Error("the background snapshot failed", "error", err)
 		}
 	})
 }
@@ -228,11 +230,11 @@ func (s *saves) save(kind saveKind) (err error) {
 	began := time.Now()
 	var index uint64
 	defer func() { s.end(began, index, err) }()
-	g := s.shard.member()
+	g := s.shard.Member()
 	if g == nil {
 		return errNoGroup
 	}
-	s.untilTimeout(s.ctx, func() bool {
+	s.UntilTimeout(s.Ctx, func() bool {
 		err = s.snapshot(g, kind)
 		return !replica.IsUntimely(err)
 	})
@@ -257,12 +259,12 @@ func (s *saves) snapshot(g *shardgroup.Group, kind saveKind) error {
 		take = g.Compact
 	}
 	done := make(chan error, 1)
-	s.background(func() { done <- take() })
+	s.Background(func() { done <- take() })
 	for {
 		select {
 		case err := <-done:
 			return err
-		case <-s.ctx.Done():
+		case <-s.Ctx.Done():
 			return replica.ErrClosed
 		case <-time.After(spaceCheckInterval):
 		}
@@ -282,7 +284,7 @@ func (s *saves) status() info.Persistence {
 		LastSaveFailed: s.gaveUp,
 	}
 	s.mu.Unlock()
-	if g := s.shard.member(); g != nil {
+	if g := s.shard.Member(); g != nil {
 		p.ChangesSince = g.ChangesSinceSnapshot()
 		p.LastSaveFailed = p.LastSaveFailed || g.Replica().SnapshotFailed()
 		p.LogBytes = int64(g.Replica().LogBytes())
@@ -297,8 +299,8 @@ const saveRetry = 5 * time.Second
 // whatever its role is, as Redis does. Other snapshots, by the log's length, count too.
 func (s *saves) pointsLoop() {
 	w := saveWatch{last: time.Now()}
-	for sleep(s.ctx, replica.UntilAligned(time.Second)) {
-		g := s.shard.member()
+	for process.Sleep(s.Ctx, replica.UntilAligned(time.Second)) {
+		g := s.shard.Member()
 		if g == nil || g.Replica().Snapshotting() {
 			continue
 		}
@@ -309,7 +311,7 @@ func (s *saves) pointsLoop() {
 		if s.failed() && now.Sub(w.tried) < saveRetry {
 			continue
 		}
-		points := s.config.Load().Storage.SavePoints
+		points := s.Config.Load().Storage.SavePoints
 		if saveDue(points, now.Sub(w.last), g.ChangesSinceSnapshot()) &&
 			s.begin(savesAll) == noSave {
 			w.tried = now

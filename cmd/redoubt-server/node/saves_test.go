@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/agent"
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
@@ -35,8 +37,8 @@ func TestSaveDue(t *testing.T) {
 
 // BGSAVE and BGREWRITEAOF wait for each other, but not for themselves.
 func TestSavesAreScheduled(t *testing.T) {
-	p := newProcess(Deps{Logger: slog.New(slog.DiscardHandler)}, config.NewLive(config.Default()))
-	s := &saves{process: p, shard: &shard{ownGroup: &ownGroup{}}}
+	p := process.New(Deps{Logger: slog.New(slog.DiscardHandler)}, config.NewLive(config.Default()))
+	s := &saves{Process: p, shard: &shard{OwnGroup: &agent.OwnGroup{}}}
 	s.begin(savesAll)
 	if err := s.BackgroundSave(t.Context(), true); !errors.Is(err, errSaving) {
 		t.Error(err)
@@ -60,7 +62,7 @@ func TestSavesAreScheduled(t *testing.T) {
 		t.Error(err)
 	}
 	s.end(time.Now(), 0, nil)
-	s.wg.Wait() // the save has begun, and failed: there is no group
+	s.Goroutines.Wait() // the save has begun, and failed: there is no group
 	if s.running != noSave || s.next != noSave || !s.failed() {
 		t.Errorf("%+v", s.status())
 	}

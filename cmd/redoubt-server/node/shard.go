@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/metaraft/agent"
+	"github.com/redoubtdb/redoubt/metaraft/topology"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -18,12 +20,12 @@ import (
 
 // shard is the frontend's view of this node's own data group.
 type shard struct {
-	*ownGroup
+	*agent.OwnGroup
 	stale  func() bool // replica-read-consistency stale
 	awaits func() bool // no keys may be served yet
 	sleep  *debugSleep // commands wait for its end
 
-	topology    *topology
+	topology    *topology.Topology
 	nodeTimeout func() time.Duration
 
 	shownUp atomic.Uint64 // the Proposer of the member whose link was up
@@ -40,7 +42,7 @@ func (s *shard) serving() *shardgroup.Group {
 	if s.awaits() {
 		return nil
 	}
-	return s.member()
+	return s.Member()
 }
 
 // Do implements server.Shard.
@@ -68,13 +70,13 @@ func (*shard) Outcome(err error) error { return translate(err) }
 
 // TakesLong implements server.Preparer.
 func (s *shard) TakesLong(op *fsm.Op) bool {
-	g := s.member()
+	g := s.Member()
 	return g != nil && g.TakesLong(op)
 }
 
 // Prepare implements server.Preparer.
 func (s *shard) Prepare(ctx context.Context, op *fsm.Op, reserve func()) {
-	if g := s.member(); g != nil {
+	if g := s.Member(); g != nil {
 		g.Prepare(ctx, op, reserve)
 	}
 }
@@ -113,7 +115,7 @@ func (s *shard) shownAsMaster(g *shardgroup.Group) bool {
 
 // trustedTime is server.Deps.Time. A node without a group has only its own clock.
 func (s *shard) trustedTime(wall int64) int64 {
-	if g := s.member(); g != nil {
+	if g := s.Member(); g != nil {
 		return g.TrustedTime(wall)
 	}
 	return wall
@@ -152,7 +154,7 @@ func (s *shard) PeekReplica(op *fsm.Op, w *resp.Writer, a server.ReadIndex) bool
 
 // Prefetch implements server.Peeker.
 func (s *shard) Prefetch(database uint32, keys [][]byte) {
-	if g := s.member(); g != nil && g.Machine() != nil {
+	if g := s.Member(); g != nil && g.Machine() != nil {
 		g.Machine().Prefetch(database, keys)
 	}
 }
@@ -181,7 +183,7 @@ func (s *shard) WatchWhole(
 
 // Opened implements server.Gates.
 func (s *shard) Opened(slot uint16) bool {
-	machine := s.machine()
+	machine := s.Machine()
 	if machine == nil {
 		return true
 	}
@@ -191,31 +193,31 @@ func (s *shard) Opened(slot uint16) bool {
 
 // Empty implements server.Gates.
 func (s *shard) Empty(slot uint16) bool {
-	machine := s.machine()
+	machine := s.Machine()
 	return machine == nil || machine.SlotLen(slot) == 0
 }
 
 // Held implements server.Shard.
 func (s *shard) Held() bool {
-	g := s.member()
+	g := s.Member()
 	return g != nil && g.Held() != 0
 }
 
 // Busy implements server.Scripts.
 func (s *shard) Busy() bool {
-	g := s.member()
+	g := s.Member()
 	return g != nil && g.Busy()
 }
 
 // Full implements server.Memory.
 func (s *shard) Full() bool {
-	g := s.member()
+	g := s.Member()
 	return g != nil && g.Full()
 }
 
 // RunningScript implements server.Scripts.
 func (s *shard) RunningScript() (command [][]byte, since time.Duration) {
-	if g := s.member(); g != nil {
+	if g := s.Member(); g != nil {
 		return g.RunningScript()
 	}
 	return nil, 0
@@ -223,13 +225,13 @@ func (s *shard) RunningScript() (command [][]byte, since time.Duration) {
 
 // KillScript implements server.Scripts.
 func (s *shard) KillScript() bool {
-	g := s.member()
+	g := s.Member()
 	return g != nil && g.KillScript()
 }
 
 // Leader implements server.Shard.
 func (s *shard) Leader() slotmap.NodeID {
-	if leader := s.knownLeader(); leader != "" {
+	if leader := s.KnownLeader(); leader != "" {
 		return leader
 	}
 	return s.unreachableLeader()
@@ -237,7 +239,7 @@ func (s *shard) Leader() slotmap.NodeID {
 
 // LeaderUnreachable implements server.CutDetector.
 func (s *shard) LeaderUnreachable() bool {
-	return s.knownLeader() == "" && s.unreachableLeader() != ""
+	return s.KnownLeader() == "" && s.unreachableLeader() != ""
 }
 
 // detectionTimeouts is how many node time-outs it takes at most until the map shows a dead node as
@@ -247,10 +249,10 @@ const detectionTimeouts = 3
 // unreachableLeader returns the map's leader if this member has not heard one for long, and the
 // cluster still reaches that node; else "". Probably only the link between the two is cut.
 func (s *shard) unreachableLeader() slotmap.NodeID {
-	g, m := s.member(), s.topology.Map()
+	g, m := s.Member(), s.topology.Map()
 	if g == nil || m.Group(g.ID()) == nil ||
 		g.Replica().LeaderSilence() < detectionTimeouts*s.nodeTimeout() ||
-		!s.topology.getsMapUpdates(slotmap.LastingSilence*s.nodeTimeout()) {
+		!s.topology.GetsMapUpdates(slotmap.LastingSilence*s.nodeTimeout()) {
 		return ""
 	}
 	leader := m.Node(m.Group(g.ID()).Leader)
@@ -280,7 +282,7 @@ const redirectTime = 300 * time.Millisecond
 // redirect leaves the frontend time to send clients to the new master, if there is one. Client
 // libraries that find the port closed keep retrying it for up to half a second.
 func (s *shard) redirect(ctx context.Context) {
-	if s.Leading() || s.knownLeader() == "" {
+	if s.Leading() || s.KnownLeader() == "" {
 		return
 	}
 	t := time.NewTimer(redirectTime)

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/metaraft/membership"
+	"github.com/redoubtdb/redoubt/metaraft/topology"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -27,7 +29,7 @@ func (n *Node) MetaLeader() slotmap.NodeID { return n.topology.MetaLeader() }
 
 // BeginMeeting is CLUSTER MEET, but does not wait for the join.
 func (n *Node) BeginMeeting(ctx context.Context, host string, port, busPort int) error {
-	_, err := n.membership.beginMeeting(ctx, meetAddr(host, port, busPort))
+	_, err := n.membership.BeginMeeting(ctx, membership.MeetAddr(host, port, busPort))
 	return err
 }
 
@@ -41,18 +43,18 @@ func (n *Node) Verify(ctx context.Context) ([]cluster.VerifyResult, error) {
 
 // Unsettled says what the groups still lack, "" when nothing: then the cluster can lose a node.
 func (n *Node) Unsettled() string {
-	member := n.topology.metaMember()
+	member := n.topology.MetaMember()
 	if member == nil {
 		return "its member of the metadata group does not run"
 	}
 	if member.Group() != n.Map().MetaGroup() {
 		return "its member is still in the metadata group from before a rebuild"
 	}
-	if n.addresses.awaitsPeer() {
-		return whyNoPeer
+	if n.addresses.AwaitsPeer() {
+		return topology.WhyNoPeer
 	}
 	why := cmp.Or(n.inspector.groupPending(), member.Pending())
-	if why == "" && n.groups.isRestarting() {
+	if why == "" && n.agent.IsRestarting() {
 		return "it has yet to restart its members for a new cluster-node-timeout"
 	}
 	return why
@@ -63,7 +65,7 @@ func (n *Node) Kill() { n.shutdown() }
 
 // Serves reports whether this node is the one that serves a slot right now.
 func (n *Node) Serves(slot uint16) bool {
-	machine := n.shard.machine()
+	machine := n.shard.Machine()
 	if machine == nil || !n.shard.Leading() {
 		return false
 	}
@@ -74,7 +76,7 @@ func (n *Node) Serves(slot uint16) bool {
 // HoldsLease reports whether this node serves the slot and has a lease, whether or not it reads by
 // it, and in which term of its group.
 func (n *Node) HoldsLease(slot uint16) (term uint64, ok bool) {
-	g := n.shard.member()
+	g := n.shard.Member()
 	if g == nil || !n.Serves(slot) {
 		return 0, false
 	}
@@ -84,7 +86,7 @@ func (n *Node) HoldsLease(slot uint16) (term uint64, ok bool) {
 
 // Leaderless reports whether this node knows no leader of its group.
 func (n *Node) Leaderless() bool {
-	g := n.shard.member()
+	g := n.shard.Member()
 	return g == nil || g.Leader() == ""
 }
 
@@ -105,14 +107,14 @@ func (l Leadership) Store(witness bool) string {
 
 // Leaderships lists the groups that this node leads right now, as a witness too.
 func (n *Node) Leaderships() (out []Leadership) {
-	if member := n.topology.metaMember(); member != nil {
+	if member := n.topology.MetaMember(); member != nil {
 		if term, ok := member.Replica().LeadingTerm(); ok {
 			out = append(out, Leadership{
 				Meta: true, Cluster: member.Map().ClusterID, Generation: member.Group(), Term: term,
 			})
 		}
 	}
-	for _, g := range n.groups.runningNow() {
+	for _, g := range n.agent.RunningNow() {
 		if term, ok := g.Replica().LeadingTerm(); ok {
 			out = append(out, Leadership{Group: g.ID(), Generation: g.Generation(), Term: term})
 		}
@@ -129,7 +131,7 @@ type Applied struct {
 
 // Applied returns what this node has applied as a leader; ok is false if it has ceased to lead.
 func (n *Node) Applied(l Leadership) (a Applied, ok bool) {
-	for _, g := range n.groups.runningNow() {
+	for _, g := range n.agent.RunningNow() {
 		if g.ID() != l.Group || g.Generation() != l.Generation {
 			continue
 		}
@@ -146,10 +148,10 @@ func (n *Node) Applied(l Leadership) (a Applied, ok bool) {
 // log is not known to be committed: it may be taken back.
 func (n *Node) ChangesMembers(meta bool, group slotmap.GroupID) bool {
 	var r *replica.Replica
-	if member := n.topology.metaMember(); meta && member != nil {
+	if member := n.topology.MetaMember(); meta && member != nil {
 		r = member.Replica()
 	}
-	for _, g := range n.groups.runningNow() {
+	for _, g := range n.agent.RunningNow() {
 		if !meta && g.ID() == group {
 			r = g.Replica()
 		}
@@ -163,10 +165,10 @@ func (n *Node) ChangesMembers(meta bool, group slotmap.GroupID) bool {
 
 // Awaited lists the voters for which members of this node wait, because their logs are torn.
 func (n *Node) Awaited() (voters []string) {
-	if member := n.topology.metaMember(); member != nil {
+	if member := n.topology.MetaMember(); member != nil {
 		voters = append(voters, member.Replica().AwaitedVoters()...)
 	}
-	for _, g := range n.groups.runningNow() {
+	for _, g := range n.agent.RunningNow() {
 		voters = append(voters, g.Replica().AwaitedVoters()...)
 	}
 	return voters
@@ -177,7 +179,7 @@ func (n *Node) ServerID() string { return n.identity.Record().ServerID() }
 
 // MetaVoters lists the nodes that vote in the metadata group.
 func (n *Node) MetaVoters() []slotmap.NodeID {
-	member := n.topology.metaMember()
+	member := n.topology.MetaMember()
 	if member == nil {
 		return nil
 	}
@@ -192,7 +194,7 @@ func (n *Node) MetaVoters() []slotmap.NodeID {
 
 // WitnessLog is how many bytes the log takes that this node keeps as a group's witness.
 func (n *Node) WitnessLog(id slotmap.GroupID) (bytes uint64) {
-	for _, g := range n.groups.runningNow() {
+	for _, g := range n.agent.RunningNow() {
 		if g.Witness() && g.ID() == id {
 			bytes += g.Replica().LogBytes()
 		}

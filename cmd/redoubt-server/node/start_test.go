@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/membership"
 	"github.com/redoubtdb/redoubt/persistence/memstore"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -86,14 +87,14 @@ func TestPeerCallsDuringStart(t *testing.T) {
 // onMapSent has a node pass each of its metaStates that has a map through f.
 func onMapSent(n *Node, f func(answer []byte) ([]byte, error)) {
 	serve := func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
-		answer, err := n.membership.serveMetaState(ctx, from, body)
+		answer, err := n.membership.ServeMetaState(ctx, from, body)
 		if mapsIn(answer) > 0 {
 			return f(answer)
 		}
 		return answer, err
 	}
-	n.bus.Unhandle(methodMetaState)
-	n.bus.HandleReturning(methodMetaState, serve)
+	n.Bus.Unhandle(membership.MethodMetaState)
+	n.Bus.HandleReturning(membership.MethodMetaState, serve)
 }
 
 func mapsIn(answer []byte) int { return bytes.Count(answer, []byte(`"nodes":[{`)) }
@@ -129,7 +130,7 @@ func TestStartFetchesOnlyNewUsers(t *testing.T) {
 		}
 		c.addUserAndCrash()
 		c.start(5)
-		time.Sleep(startMapTimeout)
+		time.Sleep(membership.StartMapTimeout)
 		if c.nodes[5].Map().User("new") == nil {
 			t.Error("the new user is unknown")
 		}

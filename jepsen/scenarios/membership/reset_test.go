@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/nemesis"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
+	"github.com/redoubtdb/redoubt/metaraft/membership"
 )
 
 // All nodes but one are reset at the same time, which is most of the metadata group's voters. The
@@ -278,7 +278,7 @@ func TestResetBesideAReplicaThatMoves(t *testing.T) {
 				case w.sets == 0:
 					t.Error("nothing was written")
 				case r.Err == nil ||
-					sim.Answered(r, node.ErrStillLeaving):
+					sim.Answered(r, membership.ErrStillLeaving):
 					if r.Err == nil {
 						resets++
 					}

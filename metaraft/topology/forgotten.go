@@ -1,0 +1,70 @@
+package topology
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// forgetRepeatLimit is how long a repeated CLUSTER FORGET of the same node is answered OK:
+// redis-cli sends it to every node of the cluster.
+const forgetRepeatLimit = 60 * time.Second
+
+// forgotten are the nodes that left the map a short while ago. Groups may still need their votes
+// for the change of configuration that removes them.
+type forgotten struct {
+	log   *slog.Logger
+	mu    sync.Mutex // guards nodes
+	nodes map[slotmap.NodeID]formerNode
+}
+
+// formerNode is a node as the map had it last.
+type formerNode struct {
+	*slotmap.Node
+	at time.Time
+}
+
+// watch records the nodes that leave the map, so that FORGET can be repeated on any node. It also
+// warns when the cluster becomes a single group of two.
+func (f *forgotten) watch(before, now *slotmap.Map) {
+	if twoNodesOneGroup(now) && !twoNodesOneGroup(before) {
+		f.log.Warn("a group of two has no third node for a witness: its writes wait for both members, " +
+			"and the loss of either stops it")
+	}
+	for _, node := range before.Nodes() {
+		if now.Node(node.ID) == nil {
+			f.add(node)
+		}
+	}
+}
+
+func (f *forgotten) add(n *slotmap.Node) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.nodes == nil {
+		f.nodes = make(map[slotmap.NodeID]formerNode)
+	}
+	f.nodes[n.ID] = formerNode{n, time.Now()}
+}
+
+// node is a node that has left, nil if none has that id.
+func (f *forgotten) node(id slotmap.NodeID) *slotmap.Node {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for id, d := range f.nodes {
+		if time.Since(d.at) > forgetRepeatLimit {
+			delete(f.nodes, id)
+		}
+	}
+	return f.nodes[id].Node
+}
+
+// twoNodesOneGroup reports whether a cluster of two nodes has them in one group.
+func twoNodesOneGroup(m *slotmap.Map) bool {
+	return len(m.Nodes()) == 2 && len(m.Groups()) == 1
+}
+
+// ForgottenNode returns a node that has left the map a short while ago, nil if none has that id.
+func (t *Topology) ForgottenNode(id slotmap.NodeID) *slotmap.Node { return t.forgotten.node(id) }
