@@ -247,7 +247,12 @@ func (r *recovery) prepare(ctx context.Context, v *survey, n survivor) (p plan, 
 	}
 	reply, err := r.call(n.addr, words...)
 	if err != nil && strings.Contains(err.Error(), "CANCEL") { // a killed command has left its plan
-		r.cancelPlans(v.alive)
+		named := func(origin survivor) bool { return strings.Contains(err.Error(), origin.id+" (") }
+		if i := slices.IndexFunc(v.alive, named); i >= 0 {
+			r.cancelPlans(v.alive[i : i+1])
+		} else {
+			r.cancelPlans([]survivor{n})
+		}
 		return nil, pending{fmt.Errorf("cancelling an earlier plan (%w)", err)}
 	}
 	for _, line := range reply.Array() {
@@ -256,8 +261,8 @@ func (r *recovery) prepare(ctx context.Context, v *survey, n survivor) (p plan, 
 	return p, err
 }
 
-// cancelPlans cancels what these nodes have prepared; the others answer with an error. One that
-// does not get the command keeps its plan until the next run, or its own restart.
+// cancelPlans cancels what these nodes have prepared. One that does not get the command keeps its
+// plan until the next run, or its own restart.
 func (r *recovery) cancelPlans(nodes []survivor) {
 	for _, n := range nodes {
 		_, _ = r.call(n.addr, "CLUSTER", "RECOVER", "CANCEL")

@@ -355,7 +355,8 @@ func recoverThreeOfSix(o operator) {
 	nodes, healthy := threeToLose(t, c)
 	lost := lose(t, c, nodes...)
 	eventually(t, "the healthy group has a master", func() bool {
-		return c.Info(healthy, "raft_state", "INFO", "raft") == "leader" && c.Role(healthy) == "master"
+		leads := c.Info(healthy, "raft_state", "INFO", "raft") == "leader"
+		return leads && c.Role(healthy) == "master"
 	})
 	key := ownKey(t, c, healthy)
 	o.ask(recoverAt(c, healthy)).answer("no", false, "nothing has changed")
