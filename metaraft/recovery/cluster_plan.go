@@ -34,12 +34,9 @@ func (c *Cluster) findSurvivors(
 			return nil, nil, fmt.Errorf("unknown node %s", id)
 		}
 	}
-	newest := slices.MaxFunc(slices.Collect(maps.Values(answers)), func(a, b knownNodes) int {
-		return cmp.Compare(a.Version, b.Version)
-	})
 	var silent []slotmap.NodeID
 	lost = slices.Clone(named)
-	for _, n := range newest.Nodes {
+	for _, n := range currentNodes(answers) {
 		switch a, answered := answers[n.ID]; {
 		case answered && a.Leader != "" && !force:
 			return nil, nil, fmt.Errorf("node %s knows a metadata leader: try again", n.ID)
@@ -70,6 +67,30 @@ func (c *Cluster) findSurvivors(
 	slices.Sort(lost)
 	lost = slices.Compact(lost)
 	return survivors, lost, c.checkLost(ctx, survivors, "", lost)
+}
+
+// currentNodes returns the nodes of the newest map, and those that the best log has added.
+func currentNodes(answers map[slotmap.NodeID]knownNodes) []*slotmap.Node {
+	var newest, best knownNodes
+	for _, a := range answers {
+		if a.Version > newest.Version {
+			newest = a
+		}
+		if best.Last.Before(a.Last) {
+			best = a
+		}
+	}
+	nodes := newest.Nodes
+	for _, n := range best.Logged {
+		if !hasNode(nodes, n.ID) && !hasNode(best.Nodes, n.ID) {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
+}
+
+func hasNode(nodes []*slotmap.Node, id slotmap.NodeID) bool {
+	return slices.ContainsFunc(nodes, func(n *slotmap.Node) bool { return n.ID == id })
 }
 
 var errNoSurvivor = errors.New("this node has lost its data, or is being forgotten: " +

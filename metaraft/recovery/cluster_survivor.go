@@ -154,6 +154,7 @@ type knownNodes struct {
 	Version uint64          `json:"version"`          // of its map
 	Nodes   []*slotmap.Node `json:"nodes"`            // of its map
 	Logged  []*slotmap.Node `json:"logged,omitempty"` // after its whole metadata log
+	Last    replica.Entry   `json:"last"`             // of that log
 }
 
 func (c *Cluster) serveNodes(ctx context.Context, r request) (k knownNodes, err error) {
@@ -163,9 +164,12 @@ func (c *Cluster) serveNodes(ctx context.Context, r request) (k knownNodes, err 
 	var latest *slotmap.Map
 	if meta := c.dep.Meta(); meta != nil {
 		latest, _ = meta.Latest()
+		k.Last = meta.Replica().Last()
 	} else if c.seal() != nil {
 		err = c.dep.Members.ReadMeta(func(store *persistence.GroupStore) (err error) {
-			latest, _, err = metaraft.StoredMaps(store)
+			if k.Last, err = replica.LastOf(store); err == nil {
+				latest, _, err = metaraft.StoredMaps(store)
+			}
 			return err
 		})
 	}

@@ -117,16 +117,15 @@ func loseDuringChange(t *testing.T, c *sim.Cluster, change string, subjectIsLost
 	t.Log(c.Call(command.Host, command.Words...).Err)
 	sim.Until(5*time.Second, func() bool { return int(seen.Load()) >= at })
 	simtest.LoseNow(c, lost...)
-	var p sim.Plan
-	simtest.Await(t, "a plan", func() bool { // the operator names the nodes that the refusal names
-		_, err := c.Prepare(1, nil, "METADATA")
-		named := slices.DeleteFunc(simtest.IDs(c, c.AllBut()...), func(id slotmap.NodeID) bool {
-			return err == nil || !strings.Contains(err.Error(), string(id))
-		})
-		p, err = c.Prepare(1, named, "METADATA")
-		t.Log(p, err)
-		return err == nil
+	_, refusal := c.Prepare(1, nil, "METADATA")
+	mustFail(t, refusal, "no answer from")
+	named := slices.DeleteFunc(simtest.IDs(c, c.AllBut()...), func(id slotmap.NodeID) bool {
+		return !strings.Contains(refusal.Error(), string(id))
 	})
+	p, err := c.Prepare(1, named, "METADATA")
+	if err != nil {
+		t.Fatal(err)
+	}
 	simtest.Commit(t, c, p)
 	time.Sleep(5 * time.Second)
 	if c.Node(subject) != nil && (clusterOf(c, subject) != p.ID || c.Node(subject).Err() != nil) {

@@ -1,10 +1,12 @@
 package recovery
 
 import (
+	"bytes"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/sim"
@@ -135,6 +137,43 @@ func TestGroupWithoutSurvivors(t *testing.T) {
 		simtest.Do(t, c, 0, "CLUSTER", "ADDSLOTSRANGE", "5461", "16383")
 		simtest.MustKeep(t, c, slot)
 		simtest.Settled(t, c)
+	})
+}
+
+// Both members of a group are lost, and its witness has the whole log. The group is left for later,
+// and a node that rejoins it empty recovers the keys.
+func TestGroupIsLeftForLater(t *testing.T) {
+	simtest.Simulate(t, 4, 2, func(t *testing.T, c *sim.Cluster) {
+		check := simtest.Watch(t, c)
+		simtest.Lose(t, c, 0, 2)
+		p, err := c.Prepare(1, simtest.IDs(c, 0, 2), "METADATA")
+		if err != nil {
+			t.Fatal(err)
+		}
+		simtest.MustSay(t, p, "0-", "left for later")
+		simtest.Commit(t, c, p)
+		simtest.Rejoin(t, c, 0)
+		simtest.Recover(t, c, 0, 2)
+		check()
+	})
+}
+
+// The log names the command when the majority has been away for a while, and not before.
+func TestLogNamesTheRecovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		logs := &simtest.LogBuffer{}
+		c := sim.New(3, logs)
+		defer c.Close()
+		if err := c.Form(1); err != nil {
+			t.Fatal(err)
+		}
+		named := func() bool { return bytes.Contains(logs.All(), []byte("redoubt-cluster recover")) }
+		c.Kill(0)
+		if sim.Until(20*time.Second, named) {
+			t.Error("it is named although a majority is left")
+		}
+		c.Kill(1)
+		simtest.Await(t, "the log names the command", named)
 	})
 }
 
