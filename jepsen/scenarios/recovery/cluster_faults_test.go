@@ -173,7 +173,7 @@ func TestFaultAtEachStepOfAClusterRecovery(t *testing.T) {
 func recoverWithFault(t *testing.T, c *sim.Cluster, fault string, victim, at int) {
 	check := simtest.Watch(t, c)
 	lost, left := loseMajority(t, c)
-	h := left[victim]
+	h, before := left[victim], clusterOf(c, left[0])
 	var seen atomic.Int32
 	mended := make(chan struct{})
 	c.Hosts[h].Disk.SetFault(func(what, _ string) error {
@@ -205,9 +205,9 @@ func recoverWithFault(t *testing.T, c *sim.Cluster, fault string, victim, at int
 		c.Kill(h)
 		simtest.Restart(t, c, h)
 	}
-	old := func(h int) bool { return clusterOf(c, h) != p.ID }
+	old := func(h int) bool { return clusterOf(c, h) == before }
 	simtest.Await(t, "the operator has recovered the cluster", func() bool {
-		if p.ID == "" || old(left[0]) && c.Commit(p) != nil {
+		if old(left[0]) && (p.ID == "" || c.Commit(p) != nil) {
 			_ = c.Cancel(sim.Plan{Host: left[0], ID: p.ID})
 			p, _ = c.Prepare(left[0], simtest.IDs(c, lost...))
 		}
