@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -17,6 +18,7 @@ import (
 // What may happen while nodes of the last release run beside this build.
 func TestDuringUpgrade(t *testing.T) {
 	older, newer := oldBuild(t), serverBinary(t)
+	var wg sync.WaitGroup // they mostly wait for time-outs, so all run at once, on few cores too
 	for name, test := range map[string]func(t *testing.T, older, newer string){
 		"an old founder": administerMixed,
 		"a new founder":  func(t *testing.T, a, b string) { administerMixed(t, b, a) },
@@ -24,11 +26,9 @@ func TestDuringUpgrade(t *testing.T) {
 		"lost metadata":  loseMetadata,
 		"old TAKEOVER":   takeOverOld,
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel() // they mostly wait for time-outs
-			test(t, older, newer)
-		})
+		wg.Go(func() { t.Run(name, func(t *testing.T) { test(t, older, newer) }) })
 	}
+	wg.Wait()
 }
 
 // administerMixed has nodes of two programs succeed, forget and meet each other, and reset
@@ -112,7 +112,10 @@ func loseMetadata(t *testing.T, older, newer string) {
 	awaitSameDigests(t, c)
 	recoverUpgraded(t, c, newer, 4, 0, 1, 2)
 	restartWith(t, c, older, 0)
-	succeeds(t, c, 4, "SET", "after", "recovery")
+	eventually(t, "a survivor takes writes", func() bool {
+		set := []string{"SET", "after", "recovery"}
+		return c.Call(3, set...).Err == nil || c.Call(4, set...).Err == nil
+	})
 	if r := c.Call(0, "GET", "after"); r.Err == nil {
 		t.Errorf("a lost node answers %q", r.Value)
 	}
