@@ -86,7 +86,8 @@ func TestRecoveredSettlesASlot(t *testing.T) {
 			t.Errorf("%s: %v, metadata group %d", name, err, first.MetaGroup())
 		}
 		if same := first.SlotEpoch(7) == c.m.SlotEpoch(7); first.Owner(7) != c.owner ||
-			first.CameBy(7) != c.came || same != c.same || slotmap.Contains(released, 7) != c.released {
+			first.CameBy(7) != c.came || same != c.same ||
+			slotmap.Contains(released, 7) != c.released {
 			t.Errorf("%s: owner %q, came by %d, same epoch %t, released %v",
 				name, first.Owner(7), first.CameBy(7), same, released)
 		}
@@ -157,8 +158,9 @@ func TestRecoveredFollowsTheGroups(t *testing.T) {
 		if read, err := slotmap.Decode(raw); err != nil || !read.Succeeds(latest.ClusterID) {
 			t.Fatalf("%v\n%s", err, render(first))
 		}
-		if len(first.Handoffs()) > 0 || first.Fence <= actual.Fence || first.Version <= actual.Version {
-			t.Fatalf("it does not outrank the lost nodes' map:\n%s%s", render(first), render(actual))
+		if len(first.Handoffs()) > 0 || first.Fence <= actual.Fence ||
+			first.Version <= actual.Version {
+			t.Fatalf("it does not outrank the lost map:\n%s%s", render(first), render(actual))
 		}
 		for i := range uint16(slotmap.SlotCount) {
 			want := actual.Owner(i)

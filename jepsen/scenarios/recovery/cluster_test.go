@@ -167,7 +167,9 @@ func TestLogNamesTheRecovery(t *testing.T) {
 		if err := c.Form(1); err != nil {
 			t.Fatal(err)
 		}
-		named := func() bool { return bytes.Contains(logs.All(), []byte("redoubt-cluster recover")) }
+		named := func() bool {
+			return bytes.Contains(logs.All(), []byte("redoubt-cluster recover"))
+		}
 		c.Kill(0)
 		if sim.Until(20*time.Second, named) {
 			t.Error("it is named although a majority is left")
