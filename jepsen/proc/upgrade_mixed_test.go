@@ -195,12 +195,10 @@ func takeOverOld(t *testing.T, older, newer string) {
 	c := oneGroup(t, older, 5)
 	const lagging, upgraded = 3, 4
 	eventually(t, "all nodes vote on metadata", func() bool { return metaVoters(c, 0) == 5 })
-	restartWith(t, c, newer, upgraded)
-	settle(t, c)
 	sendSignal(t, c, lagging, syscall.SIGKILL)
 	master := c.master(-1)
 	succeeds(t, c, master, "SET", "k", "acknowledged")
-	eventually(t, "the upgraded node has the write", func() bool {
+	eventually(t, "the other survivor has the write", func() bool {
 		return must(t, c, master, "DEBUG", "DIGEST") == must(t, c, upgraded, "DEBUG", "DIGEST")
 	})
 	for i := range lagging {
@@ -208,6 +206,10 @@ func takeOverOld(t *testing.T, older, newer string) {
 	}
 	restartWith(t, c, older, lagging)
 	succeeds(t, c, lagging, "CLUSTER", "REBUILD-METADATA")
+	eventually(t, "the other survivor follows the rebuilt group", func() bool {
+		return c.Info(upgraded, "raft_meta_leader", "INFO", "raft") != ""
+	})
+	restartWith(t, c, newer, upgraded)
 	eventually(t, "the lost nodes are marked", func() bool {
 		return strings.Count(must(t, c, lagging, "CLUSTER", "NODES"), ",fail ") == 3
 	})
