@@ -55,7 +55,8 @@ func TestRandomSchedules(t *testing.T) {
 		wg.Go(c.work)
 	}
 	wg.Wait()
-	t.Logf("%v\noperations of workloads: %v\n%v", c.sum, c.sum.work, c.sum.hits)
+	t.Logf("%v\noperations of workloads: %v\nrecoveries: %v\n%v", c.sum, c.sum.work,
+		c.sum.recovered, c.sum.hits)
 	if c.sum.schedules >= defaultRuns && c.only == nil &&
 		float64(c.sum.operations) < leastRate*c.sum.virtual.Seconds() {
 		t.Errorf("fewer than %d operations a second were done: that shows nothing", leastRate)
@@ -84,6 +85,7 @@ type totals struct {
 	faults, stalls               int
 	operations, refused, unknown int
 	work                         map[string]int // operations that were done, by workload
+	recovered                    map[string]int // incidents, by their outcome
 	hits                         Hits
 }
 
@@ -97,6 +99,7 @@ func (s *totals) add(o totals) {
 	s.operations += o.operations
 	s.refused += o.refused
 	s.unknown += o.unknown
+	s.recovered = added(s.recovered, o.recovered)
 	s.work, s.hits = added(s.work, o.work), added(s.hits, o.hits)
 }
 

@@ -48,6 +48,7 @@ type Nemesis struct {
 	Commands  sync.WaitGroup
 	healed    atomic.Bool             // all faults are over
 	incident  *incident               // that is under way; see recoveries.go
+	recovered map[string]int          // how the incidents have ended
 	named     map[slotmap.NodeID]bool // nodes that a plan for the whole cluster has named lost
 	trap      atomic.Pointer[trap]
 	trapped   sync.Map              // hosts whose process the trap has killed
@@ -80,7 +81,8 @@ func NewNemesis(c *sim.Cluster, s *Schedule) *Nemesis {
 		work: newWork(c, s.Seed), hits: make(Hits), damaged: make(map[int]bool),
 		failing: make(map[int]bool), suspect: make(map[int]bool), ended: make(map[int]time.Time),
 		dying: make(map[int]chan struct{}), ids: make(map[int]string),
-		resetting: make(map[int]int), met: make(map[int]bool), named: make(map[slotmap.NodeID]bool),
+		resetting: make(map[int]int), met: make(map[int]bool),
+		named: make(map[slotmap.NodeID]bool), recovered: make(map[string]int),
 		builds: rollBuilds(s.Seed), started: make(map[int]time.Time),
 		leaves: make(map[int]time.Time), received: make(map[int]time.Time),
 	}

@@ -53,7 +53,14 @@ func (n *Nemesis) operate(in *incident) {
 	case in.plan != nil:
 		n.decide(in)
 	case in.stopped || n.tookEffect(in) || in.group != nil && time.Since(in.began) > patience:
-		n.note("the operator is done; the recovery has taken effect: %v", n.tookEffect(in))
+		outcome := string(in.step.Kind)
+		if !n.tookEffect(in) {
+			outcome += "/given-up"
+		} else if len(in.excuses) > 0 {
+			outcome += "/excused"
+		}
+		n.recovered[outcome]++
+		n.note("the operator is done: %s", outcome)
 		n.trap.Store(nil)
 		in.done, in.last = true, time.Now()
 		for _, end := range in.excuses {

@@ -262,7 +262,7 @@ func (r *run) checkHistory(t *testing.T) {
 	if len(wrong) > 0 && tier.LogFile() != "" { // a seed seldom gives the same history again
 		r.n.work.Print(r.logs)
 	}
-	r.sum.add(totals{hits: r.n.hits, work: done})
+	r.sum.add(totals{hits: r.n.hits, work: done, recovered: r.n.recovered})
 }
 
 // wrong fails the test, and says so in the diary too: whoever waits for a long campaign
