@@ -49,6 +49,8 @@ type Nemesis struct {
 	healed    atomic.Bool             // all faults are over
 	incident  *incident               // that is under way; see recoveries.go
 	recovered map[string]int          // how the incidents have ended
+	due       []dueIncident           // those that come next
+	homes     map[string]bool         // the ids of home and its successors
 	named     map[slotmap.NodeID]bool // nodes that a plan for the whole cluster has named lost
 	trap      atomic.Pointer[trap]
 	trapped   sync.Map              // hosts whose process the trap has killed
@@ -83,6 +85,7 @@ func NewNemesis(c *sim.Cluster, s *Schedule) *Nemesis {
 		dying: make(map[int]chan struct{}), ids: make(map[int]string),
 		resetting: make(map[int]int), met: make(map[int]bool),
 		named: make(map[slotmap.NodeID]bool), recovered: make(map[string]int),
+		homes:  map[string]bool{c.Hosts[0].Node.Map().ClusterID: true},
 		builds: rollBuilds(s.Seed), started: make(map[int]time.Time),
 		leaves: make(map[int]time.Time), received: make(map[int]time.Time),
 	}
@@ -276,6 +279,9 @@ func (n *Nemesis) supervise() {
 			continue
 		}
 		n.ids[h] = host.Node.ServerID()
+		if m := host.Node.Map(); m.Succeeds(n.home) {
+			n.homes[m.ClusterID] = true
+		}
 		select {
 		case <-host.Node.Done():
 			err := host.Node.Err()

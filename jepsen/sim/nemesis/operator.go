@@ -1,6 +1,7 @@
 package nemesis
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -139,8 +140,8 @@ func (n *Nemesis) attempt(in *incident) {
 		return
 	}
 	var options []string
-	if in.group == nil && n.c.Node(h).MetaLeader() != "" &&
-		(len(in.victims) == 0 || time.Since(in.began) > momentLimit) {
+	if in.group == nil && (len(in.victims) == 0 || time.Since(in.began) > patience/2 &&
+		(n.c.Node(h).MetaLeader() != "" || strings.Contains(fmt.Sprint(in.refusal), "METADATA"))) {
 		options = []string{"METADATA"}
 	}
 	lost := n.lostNodes(in, m)

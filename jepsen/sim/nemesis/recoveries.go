@@ -32,12 +32,14 @@ const (
 )
 
 const (
-	// momentLimit is how long an incident waits for the moment at which its victims can die.
-	momentLimit = 5 * time.Second
+	// An incident looks so often for the moment at which its victims can die. In the second half of
+	// that time it also takes one at which they have more than the others.
+	momentTries    = 150
+	momentInterval = 200 * time.Millisecond
 	// returnPause is the time between the returns of two victims.
 	returnPause = time.Second
-	// incidentLimit is how long an incident may last when all other faults are over.
-	incidentLimit = 2 * time.Minute
+	// incidentLimit is how long the incidents may last when all other faults are over.
+	incidentLimit = 3 * time.Minute
 )
 
 // recoveries adds one or two incidents to every other schedule.
@@ -79,19 +81,36 @@ type incident struct {
 	decided uint64    // the version of a map in which the data group is not sealed any more
 }
 
-// loseMajority begins the incident of a step, as soon as that can be done.
-func (n *Nemesis) loseMajority(st Step, h int) (how string) {
-	if n.incident != nil {
-		return "another recovery is under way"
+// dueIncident is a step that waits for the moment at which its victims can die.
+type dueIncident struct {
+	Step
+	tries int
+	next  time.Time // of them
+}
+
+// tryIncident begins the first incident that is due, if it can. It turns to each host in turn.
+func (n *Nemesis) tryIncident() {
+	due := &n.due[0]
+	if time.Now().Before(due.next) {
+		return
 	}
-	var victims []int
-	n.await(momentLimit, func() bool {
-		victims, how = n.chooseVictims(st, h)
-		return how == "" && (st.What == byHaste || n.doubtful(st, h, victims) == nil)
-	})
-	if how != "" {
-		return how
+	st, h := due.Step, (due.Hosts[0]+due.tries)%n.schedule.Hosts
+	due.tries, due.next = due.tries+1, time.Now().Add(momentInterval)
+	victims, why := n.chooseVictims(st, h)
+	switch {
+	case why == "" &&
+		(st.What == byHaste || due.tries > momentTries/2 || n.doubtful(st, h, victims) == nil):
+		n.note("%s begins on host %d: %s", st, h, n.loseMajority(st, h, victims))
+	case due.tries < momentTries:
+		return
+	default:
+		n.note("%s is dropped: %s", st, why)
 	}
+	n.due = n.due[1:]
+}
+
+// loseMajority begins an incident, and says how.
+func (n *Nemesis) loseMajority(st Step, h int, victims []int) (how string) {
 	m := n.c.Node(h).Map()
 	in := &incident{step: st, host: h, cluster: m.ClusterID, began: time.Now(), victims: victims,
 		mishap: st.What, takeover: st.Kind == KindTakeover}
@@ -251,6 +270,8 @@ func (n *Nemesis) staysDown(h int) bool {
 func (n *Nemesis) advanceIncident() {
 	in := n.incident
 	switch {
+	case in == nil && len(n.due) > 0:
+		n.tryIncident()
 	case in == nil:
 	case !in.done:
 		n.operate(in)
@@ -326,12 +347,15 @@ func (n *Nemesis) foundLost(h int, err error) bool {
 	return true
 }
 
-// awaitIncident passes time until the incident is over.
+// awaitIncident passes time until all incidents are over.
 func (n *Nemesis) awaitIncident() {
-	if n.await(incidentLimit, func() bool { return n.incident == nil }) {
+	if n.await(incidentLimit, func() bool { return n.incident == nil && len(n.due) == 0 }) {
 		return
 	}
 	in := n.incident
+	if n.due = nil; in == nil {
+		return
+	}
 	if in.done {
 		n.complain("host %d does not learn how the recovery has ended", in.victims[0])
 	} else {

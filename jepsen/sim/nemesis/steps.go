@@ -155,7 +155,8 @@ func (n *Nemesis) doTo(st Step, h int) string {
 	case KindDistant:
 		return n.comeBackDistant(st, h)
 	case KindTakeover, KindRecover, KindRecoverAll:
-		return n.loseMajority(st, h)
+		n.due = append(n.due, dueIncident{Step: st})
+		return "it waits"
 	case KindReplicate, KindForget, KindClear, KindGive, KindMigrate, KindReshard, KindClaim:
 		return n.member(st, h)
 	}
@@ -220,7 +221,7 @@ func (n *Nemesis) staysHome(h int) bool {
 func (n *Nemesis) atHome(h int) bool {
 	node := n.c.Hosts[h].Node
 	return node != nil && !n.isLost(h) &&
-		(node.Map().ClusterID == n.home || node.Map().Succeeds(n.home))
+		(n.homes[node.Map().ClusterID] || node.Map().Succeeds(n.home))
 }
 
 // member does a step of a spare host's membership.
