@@ -46,8 +46,9 @@ func shortParts(note io.Writer) (parts []part) {
 			part{"Redis Cluster loses writes, Redoubt does not", []string{"demo"}})
 	}
 	return append(parts, part{"planted mistakes are noticed", []string{"mutants", "-mutant",
-		"counted-without-answer,early-expiry,forgetful-migration,messages-out-of-order," +
-			"pipelines-sent-again,split-transactions,unwatched"}})
+		"answers-unsealed,counted-without-answer,early-expiry,finish-without-seed," +
+			"forgetful-migration,messages-out-of-order,pipelines-sent-again,same-cluster-id," +
+			"split-transactions,unwatched"}})
 }
 
 // demoAttempts is how often a Redis Cluster may lose nothing, before something is wrong with the
