@@ -42,6 +42,7 @@ type run struct {
 	load    *sim.Load
 	traffic *Traffic
 	sum     *totals
+	down    bool // some slots are not served, and the cluster does not settle
 }
 
 // play plays a schedule, checks everything, and adds up what passed.
@@ -113,6 +114,8 @@ func (r *run) play(t *testing.T) {
 	// DELSLOTS of unknown outcome may take effect only now: adopted, which supervises too, sees it.
 	if err := c.SettleAround(simtest.SettleLimit, func() { r.n.adopted() }); err != nil {
 		r.wrong(t, "%v", err)
+	} else {
+		r.down = false
 	}
 	r.n.supervise()
 	if !sim.Until(simtest.SettleLimit, func() bool { return c.Level() == slotmap.NewestLevel }) {
@@ -196,6 +199,7 @@ func (r *run) checkService(t *testing.T, c *sim.Cluster) {
 			last = conn.Do(context.Background(), "SET", key, "x")
 			return last.Outcome == client.Done
 		}) {
+			r.down = true
 			r.wrong(t, "no service for %s within %v after everything healed: %v", key,
 				simtest.ServiceLimit,
 				last.Err)
@@ -206,6 +210,12 @@ func (r *run) checkService(t *testing.T, c *sim.Cluster) {
 // checkAccounts compares what was acknowledged with what is there.
 func (r *run) checkAccounts(t *testing.T, c *sim.Cluster) {
 	t.Helper()
+	for _, w := range r.n.Wrong() {
+		r.wrong(t, "%s", w)
+	}
+	if r.down {
+		return // each of thousands of reads would wait for its time-out
+	}
 	a := r.load.Check()
 	for _, w := range a.Wrong[:min(10, len(a.Wrong))] {
 		r.wrong(t, "%s", w)
@@ -217,9 +227,6 @@ func (r *run) checkAccounts(t *testing.T, c *sim.Cluster) {
 		r.wrong(t, "%v", err)
 	}
 	for _, w := range r.traffic.Sets.Wrong() {
-		r.wrong(t, "%s", w)
-	}
-	for _, w := range r.n.Wrong() {
 		r.wrong(t, "%s", w)
 	}
 	simtest.Verify(t, c)
