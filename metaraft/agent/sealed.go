@@ -37,12 +37,10 @@ func (ag *Agent) sealOf(m *slotmap.Map, id slotmap.GroupID) string {
 func (ag *Agent) ReadSealed(
 	ctx context.Context, plan string, id slotmap.GroupID, read func([]*shardgroup.Sealed) error,
 ) error {
-	select {
-	case ag.mu <- struct{}{}: // it is held for long while another member loads its keys
-		defer ag.mu.Unlock()
-	case <-ctx.Done():
+	if !ag.mu.LockBefore(ctx) { // it is held for long while another member loads its keys
 		return ctx.Err()
 	}
+	defer ag.mu.Unlock()
 	m := ag.topology.Map()
 	if ag.closing || plan == "" || ag.sealOf(m, id) != plan || ag.identity.Resetting() ||
 		ag.awaitsNewerMap(m) {

@@ -106,8 +106,8 @@ func (s *Stamps) WasAccepted() bool { return s.accepted.Load() }
 // Save writes the records of the nodes of m, and with raise the next count. It writes nothing if
 // nothing has changed, and nothing while the data directory has to stay empty.
 func (s *Stamps) Save(m *slotmap.Map, raise bool) error {
-	s.identity.mu.lock()
-	defer s.identity.mu.unlock()
+	s.identity.mu.Lock()
+	defer s.identity.mu.Unlock()
 	own, records := *s.own.Load(), s.recordsOf(m)
 	if s.identity.Record().provisional || s.refused.Load() ||
 		!raise && maps.Equal(records, s.written) {

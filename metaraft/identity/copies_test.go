@@ -15,18 +15,18 @@ import (
 )
 
 // process is one run of a node, without a network.
-type process struct {
+type running struct {
 	*Stamps
 	t            *testing.T
-	finds        *process // answers at every address; nil: nobody does
+	finds        *running // answers at every address; nil: nobody does
 	lists        string   // the incarnation of every node in its map
 	failed       error
 	disconnected int
 }
 
-func runOn(t *testing.T, s persistence.Storage) *process {
+func runOn(t *testing.T, s persistence.Storage) *running {
 	t.Helper()
-	p := &process{t: t}
+	p := &running{t: t}
 	var err error
 	p.Stamps, err = LoadStamps(start(t, s), StampDeps{
 		Listed: func(slotmap.NodeID) *slotmap.Node { return &slotmap.Node{Incarnation: p.lists} },
@@ -43,25 +43,25 @@ func runOn(t *testing.T, s persistence.Storage) *process {
 	return p
 }
 
-func (p *process) greeting() bus.Greeting {
+func (p *running) greeting() bus.Greeting {
 	return bus.Greeting{Identity: p.identity.OnBus(), Stamp: p.Own()}
 }
 
 // mapWith returns a map that has the node of p.
-func mapWith(p *process) *slotmap.Map {
+func mapWith(p *running) *slotmap.Map {
 	r := p.identity.Record()
 	return slotmap.NewMap("c", slotmap.Node{ID: r.Node, Incarnation: r.Incarnation},
 		slotmap.Group{ID: "g"})
 }
 
-func (p *process) raise() *process {
+func (p *running) raise() *running {
 	p.t.Helper()
 	must(p.t, p.Save(mapWith(p), true))
 	return p
 }
 
 // judges checks what p says to another process.
-func (p *process) judges(other *process, want error) {
+func (p *running) judges(other *running, want error) {
 	p.t.Helper()
 	if err := p.Accept(other.greeting()); !errors.Is(err, want) {
 		p.t.Errorf("got %v, want %v", err, want)
@@ -77,7 +77,7 @@ func TestOldCopies(t *testing.T) {
 	hot := disk.Copy()
 	peer.judges(original.raise(), nil)
 	must(t, peer.Save(mapWith(original), false))
-	for _, peer := range []*process{peer, runOn(t, peerDisk)} {
+	for _, peer := range []*running{peer, runOn(t, peerDisk)} {
 		for _, files := range []*memstore.Memory{cold, hot} {
 			copied := runOn(t, files.Copy())
 			peer.judges(copied, bus.ErrOldCopy)

@@ -77,8 +77,8 @@ func (d diskIdentity) sum() (uint32, error) {
 
 // NoteStore calls the function noteStore under mu, for use while the node runs.
 func (i *Identity) NoteStore(name string, present bool) error {
-	i.mu.lock()
-	defer i.mu.unlock()
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	if err := i.checkDirectory(); err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"reflect"
 	"sync/atomic"
 
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -30,7 +31,7 @@ type Identity struct {
 	noted   atomic.Pointer[notedMap] // what identityFile has; is replaced under mu
 
 	// mu is held while the config file, identityFile or a note is written, and guards what follows.
-	mu       lock
+	mu       process.Lock
 	next     *Record          // the record that an unfinished reset will install
 	proofs   map[string]Proof // for the stores that it removes
 	resetErr error            // why that reset has failed so far
@@ -38,7 +39,7 @@ type Identity struct {
 
 // New returns the identity that r describes. A node that starts calls Load.
 func New(s persistence.Storage, r *Record) *Identity {
-	i := &Identity{storage: s, log: slog.New(slog.DiscardHandler), mu: make(lock, 1)}
+	i := &Identity{storage: s, log: slog.New(slog.DiscardHandler), mu: process.NewLock()}
 	i.current.Store(r)
 	i.noted.Store(new(notedMap))
 	return i
@@ -59,8 +60,8 @@ func (i *Identity) Key() string { return i.Record().Key }
 // Amend changes the record and writes it, unless it is provisional. If the write fails the record
 // in memory stays as it was, so that callers see the difference and try again.
 func (i *Identity) Amend(change func(r *Record)) error {
-	i.mu.lock()
-	defer i.mu.unlock()
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	if i.resetErr != nil {
 		return i.resetErr
 	}
@@ -99,8 +100,8 @@ func (i *Identity) RewriteConfig() error {
 	if err := i.Amend(func(*Record) {}); err != nil {
 		return err
 	}
-	i.mu.lock()
-	defer i.mu.unlock()
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	if r := i.Record(); r.provisional { // Amend has written nothing
 		return i.storage.SaveConfig(r.formerFile)
 	}
@@ -112,8 +113,8 @@ func (i *Identity) CheckWritable() error {
 	if err := i.RewriteConfig(); err != nil {
 		return err
 	}
-	i.mu.lock()
-	defer i.mu.unlock()
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	disk, err := loadDiskIdentity(i.storage)
 	if err != nil || disk == nil {
 		return err
@@ -133,8 +134,8 @@ func (i *Identity) NoteJoin(j OpenJoin) error {
 	}
 	err := i.Amend(func(r *Record) { r.OpenJoin = j })
 	if err != nil && j.JoinCluster == "" {
-		i.mu.lock()
-		defer i.mu.unlock()
+		i.mu.Lock()
+		defer i.mu.Unlock()
 		cleared := *i.Record()
 		cleared.OpenJoin = j
 		i.current.Store(&cleared)
@@ -161,10 +162,3 @@ func (i *Identity) Move(cluster, key string, m json.RawMessage) error {
 		}
 	})
 }
-
-// lock is a mutex that may be held while waiting for a disk. It is a channel because virtual time
-// (testing/synctest) does not advance while a goroutine waits for a sync.Mutex.
-type lock chan struct{}
-
-func (l lock) lock()   { l <- struct{}{} }
-func (l lock) unlock() { <-l }

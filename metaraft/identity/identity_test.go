@@ -9,8 +9,8 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"syscall"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/persistence"

@@ -50,8 +50,8 @@ func (i *Identity) WriteNote(n Note) error {
 	if err != nil {
 		return err
 	}
-	i.mu.lock() // all peers of a lost node answer at once
-	defer i.mu.unlock()
+	i.mu.Lock() // all peers of a lost node answer at once
+	defer i.mu.Unlock()
 	return i.storage.WriteFile(n.Cause.file(), b)
 }
 

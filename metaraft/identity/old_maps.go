@@ -37,8 +37,8 @@ func (n notedMap) isIntact() bool { return n == notedMap{} || n == noteOf(n.Clus
 // NoteMap writes to the data directory that no member may open under an older map than m, which
 // must be committed. Call it before a store is sealed, reopened or removed because of m.
 func (i *Identity) NoteMap(m *slotmap.Map) error {
-	i.mu.lock()
-	defer i.mu.unlock()
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	next := noteOf(m.ClusterID, m.Version)
 	if m.ClusterID != i.Record().Cluster || i.IsOld(m) || next == *i.noted.Load() {
 		return nil

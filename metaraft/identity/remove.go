@@ -35,8 +35,8 @@ type Proof struct {
 
 // RemoveStore deletes a closed store, or sets it aside. It does nothing if there is none.
 func (i *Identity) RemoveStore(name string, proof Proof) error {
-	i.mu.lock()
-	defer i.mu.unlock()
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	if err := i.checkDirectory(); err != nil {
 		return err
 	}
@@ -105,8 +105,8 @@ func isCovered(m, next *slotmap.Map) bool {
 func (i *Identity) BeginAnew(
 	hard, ended bool, users []*slotmap.User, proofs map[string]Proof,
 ) error {
-	i.mu.lock()
-	defer i.mu.unlock()
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	if i.next == nil {
 		if err := i.checkDirectory(); err != nil {
 			return err
@@ -136,8 +136,8 @@ func (i *Identity) BeginAnew(
 
 // Resetting reports whether BeginAnew has failed, and has to be called again.
 func (i *Identity) Resetting() bool {
-	i.mu.lock()
-	defer i.mu.unlock()
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	return i.next != nil
 }
 

@@ -90,7 +90,7 @@ var (
 // meetsSameID reports whether a MEET would bring two running processes with one id together: both
 // sides have it, or one is alone and the other's cluster has it. Strangers show no stamps.
 func (ms *Membership) meetsSameID(them *nodeInfo) bool {
-	if them.isCopy(ms.topology.Self(), ms.RunID) {
+	if them.isCopy(ms.topology.Self(), ms.runID) {
 		return true
 	}
 	lone, addr := ms.nodeInfo(), them.ListedAt

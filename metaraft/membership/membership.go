@@ -25,6 +25,7 @@ type Membership struct {
 	addresses *topology.Addresses
 	own       *agent.OwnGroup
 	agent     *agent.Agent
+	runID     string       // random id of this process, see nodeInfo.isCopy
 	joining   process.Busy // while finishJoining runs
 	searching process.Busy // while findNewerMap asks the peers in turn
 	portions  portions     // of another node's request to join
@@ -33,14 +34,14 @@ type Membership struct {
 	frontend func() *server.Server // knows the users; returns nil while the node starts
 }
 
-// New starts nothing: see HandleCalls and resume.
+// New starts nothing: see HandleCalls and Resume.
 func New(
 	p *process.Process, i *identity.Identity, t *topology.Topology, v *topology.Addresses,
 	ag *agent.Agent, frontend func() *server.Server,
 ) *Membership {
 	return &Membership{
 		Process: p, identity: i, topology: t, addresses: v, own: ag.Own, agent: ag,
-		frontend: frontend,
+		runID: identity.NewID(), frontend: frontend,
 	}
 }
 
@@ -58,7 +59,7 @@ func (ms *Membership) HandleCalls() {
 	ms.Bus.HandleReturning(MethodMetaState, ms.ServeMetaState) // forgotten nodes may ask too
 }
 
-// UntilJoined is until, for as long as one attempt to join may take.
+// UntilJoined is Until, for as long as one attempt to join may take.
 func (ms *Membership) UntilJoined(ctx context.Context, cond func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, process.CallTimeout)
 	defer cancel()

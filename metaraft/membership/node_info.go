@@ -79,7 +79,7 @@ func (ms *Membership) nodeInfo() nodeInfo {
 	return nodeInfo{
 		Cluster: m.ClusterID, Node: me.Node, Known: len(m.Nodes()),
 		EndedClusters: me.EndedClusters, FormerIDs: me.FormerIDs, AbandonedJoins: me.StillAbandoned(),
-		Level: m.Level, Newest: ms.Newest, Open: needNoPassword(m.Users()), Run: ms.RunID,
+		Level: m.Level, Newest: ms.Newest, Open: needNoPassword(m.Users()), Run: ms.runID,
 		Stake: stakeOf(m), Joining: ms.identity.IsJoining(), Past: pastOf(me),
 		Trusts: len(m.Users()) > 0 && ms.openness() == server.Open,
 	}

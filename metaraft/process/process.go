@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/redoubtdb/redoubt/metaraft/identity"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/server/bind"
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -67,7 +66,6 @@ type Process struct {
 	Log    *slog.Logger
 	Config *config.Live
 	Newest slotmap.Level // the highest level that this node knows
-	RunID  string        // random id of this process, see nodeInfo.isCopy
 	Bus    *bus.Bus      // set while the node starts
 	Ports  *bind.Ports
 
@@ -81,14 +79,14 @@ type Process struct {
 	AppendFsync string // as at the start: a change holds from the next one on
 }
 
+// New returns a process without a bus or ports.
 func New(d Deps, cfg *config.Live) *Process {
 	if d.Clock == nil {
 		d.Clock = func() int64 { return time.Now().UnixMilli() }
 	}
 	p := &Process{
 		Deps: d, Log: d.Logger, Config: cfg, Newest: cmp.Or(d.Newest, slotmap.NewestLevel),
-		RunID: identity.NewID(), AppendFsync: cfg.Load().Storage.AppendFsync,
-		quit: make(chan struct{}),
+		AppendFsync: cfg.Load().Storage.AppendFsync, quit: make(chan struct{}),
 	}
 	p.Ctx, p.Cancel = context.WithCancel(context.Background())
 	return p
@@ -132,25 +130,14 @@ func (p *Process) Until(ctx context.Context, cond func() bool) bool {
 	return true
 }
 
-// UntilTimeout is until for a node time-out at most.
+// UntilTimeout is Until for a node time-out at most.
 func (p *Process) UntilTimeout(ctx context.Context, cond func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, p.NodeTimeout())
 	defer cancel()
 	return p.Until(ctx, cond)
 }
 
-// Sleep waits for d; false means that ctx ended first.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
+// NodeTimeout is cluster-node-timeout.
 func (p *Process) NodeTimeout() time.Duration { return p.Config.Load().Cluster.NodeTimeout }
 
 // RequestTimeout is how long a command may wait for consensus before its outcome
@@ -163,10 +150,13 @@ func (p *Process) ContactTimeout() time.Duration {
 	return min(max(p.NodeTimeout(), time.Second), 3*time.Second)
 }
 
+// BusyAfter is how long a script runs before other clients are answered BUSY.
 func (p *Process) BusyAfter() time.Duration { return p.Config.Load().Clients.BusyAfter }
 
+// MigrationBytes is shardgroup.Options.MigrationBytes, as configured now.
 func (p *Process) MigrationBytes() int64 { return p.Config.Load().Raft.MigrationBytes }
 
+// ReadConsistency is how a master proves that it still leads when it reads.
 func (p *Process) ReadConsistency() shardgroup.ReadConsistency {
 	if p.Config.Load().Raft.ReadConsistency == "lease" {
 		return shardgroup.ReadLease
@@ -174,6 +164,7 @@ func (p *Process) ReadConsistency() shardgroup.ReadConsistency {
 	return shardgroup.ReadQuorum
 }
 
+// StaleReplicaReads reports whether replicas answer reads without asking their master.
 func (p *Process) StaleReplicaReads() bool {
 	return p.Config.Load().Raft.ReplicaReadConsistency == "stale"
 }
@@ -188,27 +179,6 @@ func (p *Process) DiskRoom() int64 {
 	}
 	return persistence.UnlimitedRoom
 }
-
-// Busy admits one worker at a time.
-type Busy struct{ on atomic.Bool }
-
-// Start reports whether the caller is admitted. Then it has to call finish.
-func (b *Busy) Start() bool { return b.on.CompareAndSwap(false, true) }
-
-// Finish admits the next worker.
-func (b *Busy) Finish() { b.on.Store(false) }
-
-// IsOn reports whether a worker is admitted.
-func (b *Busy) IsOn() bool { return b.on.Load() }
-
-// Lock is a mutex that may be held while waiting for a network or a disk. It is a channel because
-// virtual time (testing/synctest) does not advance while a goroutine waits for a sync.Mutex.
-type Lock chan struct{}
-
-func NewLock() Lock { return make(Lock, 1) }
-
-func (l Lock) Lock()   { l <- struct{}{} }
-func (l Lock) Unlock() { <-l }
 
 // DialForDeadline returns the context for one call to addr. It measures the round trip by dialing,
 // so that a distant node gets the time that it needs, and a silent address costs only timeout. If
@@ -235,13 +205,4 @@ func (p *Process) Password() string {
 		return s.MasterAuth
 	}
 	return s.RequirePass
-}
-
-// CallAll runs call for all peers at once, and waits for it.
-func CallAll[Peer any](peers []Peer, call func(Peer)) {
-	var wg sync.WaitGroup
-	for _, peer := range peers {
-		wg.Go(func() { call(peer) })
-	}
-	wg.Wait()
 }

@@ -7,12 +7,12 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -80,10 +80,10 @@ type Cluster struct {
 	bus     *bus.Bus // set by Handle
 	methods map[string]bus.Handler
 
-	commanding chan struct{}               // holds a token while PREPARE, COMMIT or CANCEL runs
+	commanding process.Lock                // held while PREPARE, COMMIT or CANCEL runs
 	plan       atomic.Pointer[clusterPlan] // that this node coordinates; nil: none
 
-	sealing   chan struct{}          // holds a token while the seal is changed
+	sealing   process.Lock           // held while the seal is changed
 	seed      atomic.Pointer[Seed]   // loaded under the present seal, and not written yet
 	successor atomic.Pointer[string] // the cluster in which a peer was last found: see OnRecovered
 	wake      chan struct{}          // makes Run look at once; capacity 1
@@ -93,7 +93,7 @@ type Cluster struct {
 func NewCluster(d ClusterDeps) *Cluster {
 	return &Cluster{
 		dep: d, methods: make(map[string]bus.Handler),
-		commanding: make(chan struct{}, 1), sealing: make(chan struct{}, 1),
+		commanding: process.NewLock(), sealing: process.NewLock(),
 		wake: make(chan struct{}, 1),
 	}
 }
@@ -125,12 +125,10 @@ func (c *Cluster) self() slotmap.NodeID { return c.dep.Identity.Record().Node }
 func (c *Cluster) Prepare(
 	ctx context.Context, named []slotmap.NodeID, force bool,
 ) (lines []string, err error) {
-	select {
-	case c.commanding <- struct{}{}:
-		defer func() { <-c.commanding }()
-	default:
+	if !c.commanding.TryLock() {
 		return nil, errClusterBusy
 	}
+	defer c.commanding.Unlock()
 	if p := c.plan.Load(); p != nil {
 		return nil, p.seal.Advice()
 	}
@@ -153,12 +151,10 @@ func (c *Cluster) Prepare(
 
 // Commit carries out the plan that this node has prepared. After an error the plan stays.
 func (c *Cluster) Commit(ctx context.Context, id string) error {
-	select {
-	case c.commanding <- struct{}{}:
-		defer func() { <-c.commanding }()
-	default:
+	if !c.commanding.TryLock() {
 		return errClusterBusy
 	}
+	defer c.commanding.Unlock()
 	if c.dep.Map().FoundedBy(id) {
 		return nil // the command is repeated
 	}
@@ -175,7 +171,7 @@ func (c *Cluster) Commit(ctx context.Context, id string) error {
 	c.plan.Store(nil)
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	for !c.hasSettled(ctx, p) && pause(ctx, followInterval) {
+	for !c.hasSettled(ctx, p) && process.Sleep(ctx, followInterval) {
 	}
 	return nil
 }
@@ -203,12 +199,10 @@ func (c *Cluster) Cancel(ctx context.Context, id string) error {
 		return err
 	}
 	p.interrupt()
-	select {
-	case c.commanding <- struct{}{}:
-		defer func() { <-c.commanding }()
-	case <-ctx.Done():
+	if !c.commanding.LockBefore(ctx) {
 		return errClusterBusy
 	}
+	defer c.commanding.Unlock()
 	if c.dep.Identity.Record().Cluster == p.seal.Plan {
 		return fmt.Errorf("too late: plan %s is committed", p.seal.Plan)
 	}
@@ -262,11 +256,7 @@ func askAll[A any](
 func askEach[A any](
 	ctx context.Context, c *Cluster, nodes []*slotmap.Node, method string, r request,
 ) ([]A, []error) {
-	answers, errs := make([]A, len(nodes)), make([]error, len(nodes))
-	var wg sync.WaitGroup
-	for i, n := range nodes {
-		wg.Go(func() { answers[i], errs[i] = askNode[A](ctx, c, n, method, r) })
-	}
-	wg.Wait()
-	return answers, errs
+	return process.AskAll(nodes, func(n *slotmap.Node) (A, error) {
+		return askNode[A](ctx, c, n, method, r)
+	})
 }

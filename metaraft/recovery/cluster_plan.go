@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -276,7 +277,7 @@ func (p *planning) askGroups(ctx context.Context) (map[slotmap.GroupID]groupStat
 		for _, g := range groups {
 			electing = electing || g.electable && g.log == nil
 		}
-		if !electing || time.Now().After(deadline) || !pause(ctx, followInterval) {
+		if !electing || time.Now().After(deadline) || !process.Sleep(ctx, followInterval) {
 			return groups, ctx.Err()
 		}
 	}

@@ -196,8 +196,8 @@ func (c *Cluster) serveReach(ctx context.Context, r request) (reached []slotmap.
 
 // serveSeal stores a seal, or a later state of it. It returns the plans that it replaces here.
 func (c *Cluster) serveSeal(_ context.Context, r request) (replaced []string, err error) {
-	c.sealing <- struct{}{}
-	defer func() { <-c.sealing }()
+	c.sealing.Lock()
+	defer c.sealing.Unlock()
 	me, seal, successor := c.dep.Identity.Record(), r.Seal, c.successor.Load()
 	switch now := me.Seal; {
 	case seal == nil || seal.Excludes(me.ServerID()) || me.Replaces != "":
@@ -296,8 +296,8 @@ func (c *Cluster) serveLoad(ctx context.Context, r request) (loadedSeed, error) 
 	if err != nil {
 		return loadedSeed{}, err
 	}
-	c.sealing <- struct{}{}
-	defer func() { <-c.sealing }()
+	c.sealing.Lock()
+	defer c.sealing.Unlock()
 	if c.isSealedFor(r.Plan) {
 		c.seed.Store(seed)
 	}
@@ -432,8 +432,8 @@ func (c *Cluster) follow(ctx context.Context) error {
 
 // unseal takes back the seal of a plan, if that is the present one.
 func (c *Cluster) unseal(plan string) error {
-	c.sealing <- struct{}{}
-	defer func() { <-c.sealing }()
+	c.sealing.Lock()
+	defer c.sealing.Unlock()
 	if !c.isSealedFor(plan) {
 		return nil
 	}
@@ -447,8 +447,8 @@ func (c *Cluster) unseal(plan string) error {
 
 // enter moves this node into the cluster of the plan for which it is sealed.
 func (c *Cluster) enter(plan string) error {
-	c.sealing <- struct{}{}
-	defer func() { <-c.sealing }()
+	c.sealing.Lock()
+	defer c.sealing.Unlock()
 	if c.dep.Identity.Record().Cluster == plan {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
@@ -199,7 +200,7 @@ func (r *Group) Commit(ctx context.Context, id string) error {
 		"plan", strings.Join(p.lines, "; "))
 	ctx, cancel := context.WithTimeout(ctx, leadTimeout)
 	defer cancel()
-	for !r.hasReported(p.group) && pause(ctx, retryInterval/10) {
+	for !r.hasReported(p.group) && process.Sleep(ctx, retryInterval/10) {
 	}
 	return nil
 }

@@ -8,9 +8,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -70,19 +70,16 @@ func (r *Group) ping(ctx context.Context, id slotmap.GroupID, nodes []*slotmap.N
 		_, asked := all[n.ServerID()]
 		return asked
 	})
-	answers := make([]*pong, len(nodes))
-	var wg sync.WaitGroup
-	for i, n := range nodes {
-		wg.Go(func() {
-			body, err := r.bus.Call(ctx, n.ServerID(), methodPing, []byte(id))
-			if errors.Is(err, bus.ErrNoMethod) {
-				answers[i] = &pong{Knows: slotmap.BaseLevel}
-			} else if err == nil && json.Unmarshal(body, &answers[i]) != nil {
-				answers[i] = nil
-			}
-		})
-	}
-	wg.Wait()
+	answers, _ := process.AskAll(nodes, func(n *slotmap.Node) (answer *pong, _ error) {
+		body, err := r.bus.Call(ctx, n.ServerID(), methodPing, []byte(id))
+		if errors.Is(err, bus.ErrNoMethod) {
+			return &pong{Knows: slotmap.BaseLevel}, nil
+		}
+		if err != nil || json.Unmarshal(body, &answer) != nil {
+			return nil, err
+		}
+		return answer, nil
+	})
 	for i, n := range nodes {
 		all[n.ServerID()] = answers[i]
 	}
@@ -231,7 +228,7 @@ func (r *Group) findsMaster(
 				return true
 			}
 		}
-		if !mayElect || time.Now().After(deadline) || !pause(ctx, retryInterval) {
+		if !mayElect || time.Now().After(deadline) || !process.Sleep(ctx, retryInterval) {
 			return false
 		}
 		answers = make(pongs)

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -113,7 +113,7 @@ func (s *Seeds) ask(
 			}
 		}
 		final := answered && !errors.Is(err, shardgroup.ErrNotSealed)
-		if final || time.Since(began) > readTimeout || !pause(ctx, retryInterval) {
+		if final || time.Since(began) > readTimeout || !process.Sleep(ctx, retryInterval) {
 			return nil, fmt.Errorf("the log of node %s cannot be read: %w", n.ID, err)
 		}
 	}
@@ -138,18 +138,14 @@ func (l *sealedLog) serverID() string {
 func (s *Seeds) survey(
 	ctx context.Context, plan string, id slotmap.GroupID, nodes []*slotmap.Node,
 ) (logs []*sealedLog, generation uint64, _ error) {
-	answers, errs := make([][]shardgroup.SealedLog, len(nodes)), make([]error, len(nodes))
 	r := sealedRequest{Plan: plan, Store: shardgroup.StoreName{Group: id}}
-	var wg sync.WaitGroup
-	for i, n := range nodes {
-		wg.Go(func() {
-			var body []byte
-			if body, errs[i] = s.ask(ctx, n, methodLogs, r); errs[i] == nil {
-				errs[i] = json.Unmarshal(body, &answers[i])
-			}
-		})
-	}
-	wg.Wait()
+	answers, errs := process.AskAll(nodes, func(n *slotmap.Node) (l []shardgroup.SealedLog, _ error) {
+		body, err := s.ask(ctx, n, methodLogs, r)
+		if err == nil {
+			err = json.Unmarshal(body, &l)
+		}
+		return l, err
+	})
 	for i, answer := range answers {
 		if errs[i] != nil {
 			return nil, 0, errs[i]
@@ -195,14 +191,4 @@ func (s *Seeds) copyEntries(
 		}
 		return nil, fmt.Errorf("node %s sends an entry that is too long", from.node.ID)
 	})
-}
-
-// pause waits for d; false means that ctx ended first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
