@@ -36,7 +36,7 @@ type trio struct {
 	room    atomic.Pointer[func(s *testMember) int64] // nil: disks have room
 
 	applying atomic.Pointer[func(s *testMember)] // nil, or called before each entry
-	reads    atomic.Uint32                       // a ReadConsistency; by default ReadQuorum, as in a node
+	reads    atomic.Uint32                       // a ReadConsistency; 0 is ReadQuorum, as in a node
 	memory   atomic.Pointer[fsm.MemoryRules]     // nil: no maxmemory
 
 	cutOff atomic.Bool                  // the metadata group takes no changes

@@ -274,19 +274,6 @@ func UnassignSlots(group GroupID, slots []Range, force bool) Change {
 	return Change{Kind: KindUnassignSlots, Group: group, Slots: slots, Force: force}
 }
 
-// Abandon unassigns, by force, all slots that a group owns in this map: the group's log has shut
-// their gates, or is gone for good. If the change arrives late, slots that have got a newer epoch
-// in the meantime are left alone: the group may serve them again. So are all slots after a
-// recovery: the new generation has a log of its own, in which the gates may be open.
-func (m *Map) Abandon(group GroupID) Change {
-	c := UnassignSlots(group, m.Ranges(group), true)
-	if g := m.Group(group); g != nil {
-		c = c.MadeBy(group, g.Generation)
-	}
-	c.Epoch = m.Fence
-	return c
-}
-
 // BeginHandoff tells the owners of slots to release them for the target group to; with "" the slots
 // will become unassigned. Slots that the target owns, or that are being handed over to it, are left
 // alone. Errors: ErrHandoffActive, ErrUnassigned, ErrMigrating.

@@ -75,7 +75,7 @@ func checkGroups(m *Map) error {
 			return fmt.Errorf("leader %s of group %s is not a member", g.Leader, g.ID)
 		}
 		if g.Origin != "" && (g.Generation == 0 || !slices.Contains(g.Members, g.Origin)) {
-			return fmt.Errorf("group %s, generation %d, was rebuilt from %s, which is not a member",
+			return fmt.Errorf("group %s, generation %d, was recovered from %s, which is not a member",
 				g.ID, g.Generation, g.Origin)
 		}
 		if g.Recovery != nil && !slices.Contains(g.Members, g.Recovery.Origin) {

@@ -12,7 +12,7 @@ var (
 	ErrNoNode = errors.New("unknown node")
 	// ErrNoGroup is returned when a change names a group that is not in the map.
 	ErrNoGroup = errors.New("unknown group")
-	// ErrNotMember is returned when a group is to be rebuilt from a node that is no data member of it.
+	// ErrNotMember is returned when the origin of a group's recovery is no data member of it.
 	ErrNotMember = errors.New("node is not a member of the group")
 	// ErrIncarnation is returned when a node is in the map with an incarnation other than the
 	// expected one.

@@ -52,15 +52,6 @@ func (m *Map) MetaGroup() uint64 {
 	return m.rebuilds[len(m.rebuilds)-1].Began
 }
 
-// VersionBeforeRebuilds is the newest version that the cluster's first metadata group is known to
-// have committed.
-func (m *Map) VersionBeforeRebuilds() uint64 {
-	if len(m.rebuilds) == 0 {
-		return m.Version
-	}
-	return m.rebuilds[0].From
-}
-
 // firstGeneration is the lowest generation that TAKEOVER begins in this metadata group.
 func (m *Map) firstGeneration() uint64 { return m.MetaGroup() }
 
@@ -90,9 +81,9 @@ func (d *draft) noteGone(id NodeID) {
 	}
 }
 
-// HasForgotten reports whether node, as the map of this version lists it, was removed after a
+// hasForgotten reports whether node, as the map of this version lists it, was removed after a
 // rebuild.
-func (m *Map) HasForgotten(node *Node, version uint64) bool {
+func (m *Map) hasForgotten(node *Node, version uint64) bool {
 	return m.Node(node.ID) == nil && (m.hasEnded(node) || m.goneAfter(node.ID, version))
 }
 

@@ -147,3 +147,26 @@ func SkipEntry(group GroupID, e LogEntry, agreed []string, version uint64) Chang
 func Takeover(group GroupID, id NodeID, generation uint64, lost ...NodeID) Change {
 	return Change{Kind: KindTakeover, Group: group, ID: id, Term: generation, Lost: lost}
 }
+
+// Abandon unassigns, by force, all slots that a group owns in this map: the group's log has shut
+// their gates, or is gone for good. If the change arrives late, slots that have got a newer epoch
+// in the meantime are left alone: the group may serve them again. So are all slots after a
+// recovery: the new generation has a log of its own, in which the gates may be open.
+func (m *Map) Abandon(group GroupID) Change {
+	c := UnassignSlots(group, m.Ranges(group), true)
+	if g := m.Group(group); g != nil {
+		c = c.MadeBy(group, g.Generation)
+	}
+	c.Epoch = m.Fence
+	return c
+}
+
+// NeededBy lists the groups that may need the vote or the log of a node that is not their member.
+func (m *Map) NeededBy(id NodeID) (ids []GroupID) {
+	for _, g := range m.groups {
+		if g.MayNeed(id) {
+			ids = append(ids, g.ID)
+		}
+	}
+	return ids
+}

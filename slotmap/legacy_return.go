@@ -33,7 +33,7 @@ func applyReturnNode(d *draft, c Change) error {
 	switch {
 	case same && (late || leaving || !d.LacksVersion(c.Version)):
 		return nil
-	case !d.LacksVersion(c.Version), d.HasForgotten(c.Node, c.Version):
+	case !d.LacksVersion(c.Version), d.hasForgotten(c.Node, c.Version):
 		return ErrNoNode
 	case late:
 		return ErrVersion
@@ -80,16 +80,6 @@ func (d *draft) returnLeaving(n Node, neededBy []GroupID) {
 			d.addFormer(group, n.ID)
 		}
 	}
-}
-
-// NeededBy lists the groups that may need the vote or the log of a node that is not their member.
-func (m *Map) NeededBy(id NodeID) (ids []GroupID) {
-	for _, g := range m.groups {
-		if g.MayNeed(id) {
-			ids = append(ids, g.ID)
-		}
-	}
-	return ids
 }
 
 // returnTo enters a node into the group j.Group, which is added if the map lacks it. In an added

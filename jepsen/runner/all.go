@@ -121,7 +121,7 @@ func All(ctx context.Context, o AllOptions, run CommandFunc, out, progress io.Wr
 	return failed
 }
 
-// worse returns the error of the command all after one more failed part: errWrong if any part has
+// worse returns the error of the command all after one more failed part: ErrWrong if any part has
 // shown a broken promise.
 func worse(sofar, err error) error {
 	if errors.Is(sofar, report.ErrWrong) || errors.Is(err, report.ErrWrong) {

@@ -22,16 +22,16 @@ import (
 )
 
 // Which members of groups run here. The map says of which group this node is a data member, and of
-// which groups a witness; reconcile starts the missing members. A member that the map no longer
+// which groups a witness; Reconcile starts the missing members. A member that the map no longer
 // lists keeps running until the group's leader has removed it from Raft's configuration, which may
 // need its vote. Then, once the map has the term of its last entry (hasTermOf), it is stopped, and
 // its store is removed (stores.go).
 
 const (
-	// unsettledInterval is how often reconcile runs while it has work left, for example while a
+	// unsettledInterval is how often Reconcile runs while it has work left, for example while a
 	// member that the map no longer lists waits for its removal from Raft's configuration.
 	unsettledInterval = 300 * time.Millisecond
-	// settledInterval is about how often reconcile runs otherwise, if the map does not change.
+	// settledInterval is about how often Reconcile runs otherwise, if the map does not change.
 	settledInterval = time.Second
 )
 
@@ -54,6 +54,7 @@ type memberKey struct {
 	generation uint64
 }
 
+// MemberKeyOf returns the key of a member that runs.
 func MemberKeyOf(g *shardgroup.Group) memberKey {
 	if g.Witness() {
 		return memberKey{g.ID(), roleWitness, g.Generation()}
@@ -93,7 +94,7 @@ func roleOf(m *slotmap.Map, self slotmap.NodeID, id slotmap.GroupID) role {
 	return roleNone
 }
 
-// Agent are the members of Raft groups that run here, that of the metadata group too.
+// Agent has the members of Raft groups that run here, that of the metadata group too.
 type Agent struct {
 	*process.Process
 	identity  *identity.Identity
@@ -466,7 +467,7 @@ func (ag *Agent) openStore(s memberKey) (*persistence.GroupStore, error) {
 	return store, nil
 }
 
-// tryStart is startGroup, but returns no error for a full disk (space.go). Then reconcile tries
+// tryStart is startGroup, but returns no error for a full disk (space.go). Then Reconcile tries
 // again. The caller holds mu.
 func (ag *Agent) tryStart(m *slotmap.Map, s memberKey) (lacksSpace bool, err error) {
 	began := time.Now()
@@ -577,7 +578,7 @@ func (ag *Agent) useOwnGroup(m *slotmap.Map) {
 }
 
 // OwnMember returns this node's data member, nil if there is none. It waits for a member that is
-// being opened: shard.group is nil while the keys are loaded.
+// being opened: Own has none while the keys are loaded.
 func (ag *Agent) OwnMember() *shardgroup.Group {
 	ag.mu.Lock()
 	defer ag.mu.Unlock()

@@ -94,7 +94,7 @@ func (ag *Agent) openMeta(m *slotmap.Map) error {
 		return nil // first the cluster must know the new incarnation: membership/rejoin.go
 	}
 	if me.Seal != nil || ag.topology.MetaMember() != nil {
-		return nil // see seal.go
+		return nil // see sealed_cluster.go
 	}
 	if ag.identity.Resetting() {
 		return nil // the old incarnation may have lost its votes already
@@ -152,7 +152,7 @@ func (ag *Agent) followRebuild() error {
 		return err
 	}
 	ag.Log.Warn("the metadata group was rebuilt; this node leaves the old one")
-	ag.closeMeta() // the next reconcile opens the other one
+	ag.closeMeta() // the next Reconcile opens the other one
 	return nil
 }
 
@@ -203,7 +203,7 @@ func lostUsers(m, next *slotmap.Map) (names []string) {
 }
 
 // BeginAnew makes this node a cluster of its own again: with hard under a new id, always under a
-// new incarnation and without any data. There is no way back: if the disk is full, reconcile
+// new incarnation and without any data. There is no way back: if the disk is full, Reconcile
 // finishes the work later, and no member runs until then.
 func (ag *Agent) BeginAnew(hard bool) error {
 	removals := ag.checkRemovals()

@@ -60,7 +60,7 @@ func (ag *Agent) reopenMember(s memberKey, between func(*persistence.GroupStore)
 
 // reopen closes a member, calls between (if not nil) with its store, and opens it again. It returns
 // ErrChanging if the member was closed already. Any other error ends the node, except a full disk:
-// then reconcile opens the member as soon as there is space.
+// then Reconcile opens the member as soon as there is space.
 func (ag *Agent) reopen(g *shardgroup.Group, between func(*persistence.GroupStore) error) error {
 	ag.mu.Lock()
 	defer ag.mu.Unlock()
@@ -75,7 +75,7 @@ func (ag *Agent) reopen(g *shardgroup.Group, between func(*persistence.GroupStor
 	}
 	if err != nil {
 		ag.failUnlessFull(err)
-		ag.formerStarted = false // so that reconcile also retries a former member
+		ag.formerStarted = false // so that Reconcile also retries a former member
 		return err
 	}
 	ag.formerStarted = ag.formerStarted && ag.open[s] != nil

@@ -13,7 +13,7 @@ import (
 
 // What a recovery of the whole cluster (metaraft/recovery/cluster.go) does to the members that run
 // here. The seal is in the config file, and all else follows from it, also after a restart:
-// openMeta and reconcile leave members closed, the topology takes no newer map, and the bus is
+// openMeta and Reconcile leave members closed, the topology takes no newer map, and the bus is
 // refused to nodes that are not survivors.
 
 var errStopping = errors.New("the node is stopping")

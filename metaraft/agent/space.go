@@ -10,11 +10,11 @@ import (
 )
 
 // A full disk does not end a node. A member that cannot be started for lack of space is tried again
-// by reconcile, while the others run. The node has the map record that its disk is full, and the
+// by Reconcile, while the others run. The node has the map record that its disk is full, and the
 // metadata leader then moves its witnesses elsewhere. What a running member does on a full disk is
 // in shardgroup/space.go.
 
-// failUnlessFull ends the node because of err, unless err is a full disk: then reconcile tries
+// failUnlessFull ends the node because of err, unless err is a full disk: then Reconcile tries
 // again. The caller holds mu.
 func (ag *Agent) failUnlessFull(err error) {
 	if !persistence.IsDiskFull(err) {

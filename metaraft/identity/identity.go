@@ -3,7 +3,7 @@
 // start it refuses files that do not belong together (load.go), or that have a note (note.go). It
 // tells the node when its map is too old (old_maps.go), and which processes are copies (copies.go).
 //
-// It makes no calls of its own, and does not read the stores.
+// Every store leaves the node through it (remove.go). It makes no calls of its own.
 //
 // Invariants:
 //   - A node whose data directory was lost never speaks under its old incarnation.

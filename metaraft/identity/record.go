@@ -138,7 +138,7 @@ func (r *Record) ServerID() string { return slotmap.ServerID(r.Node, r.Incarnati
 func (r *Record) noteClusterEnded() { r.EndedClusters = AppendBounded(r.EndedClusters, r.Cluster) }
 
 // StillAbandoned returns AbandonedJoins without a cluster that this node is joining again, or has
-// joined since. That one must not take it for a node that has stayed alone (hasLeft).
+// joined since. That one must not take it for a node that has stayed alone (bus.Deps.HasLeft).
 func (r *Record) StillAbandoned() []string {
 	return slices.DeleteFunc(slices.Clone(r.AbandonedJoins), func(cluster string) bool {
 		return cluster == r.JoinCluster || cluster == r.Cluster

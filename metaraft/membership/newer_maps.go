@@ -76,7 +76,7 @@ func (ms *Membership) FetchMapAtStart() {
 // needsAtStart reports whether m, compared with the asker's map, has
 //   - other users: a client that logs in with old credentials stays logged in;
 //   - other functions: no code may run that was replaced;
-//   - a TAKEOVER of its group: the old members may be a majority, and would serve their old keys.
+//   - a recovery of its group: the old members may be a majority, and would serve their old keys.
 func (r stateRequest) needsAtStart(m *slotmap.Map) bool {
 	users := max(m.UsersAt(), m.MetaGroup()) > r.Version // a rebuild may have taken a change back
 	return users || r.groupIsOutdated(m) ||
@@ -84,7 +84,7 @@ func (r stateRequest) needsAtStart(m *slotmap.Map) bool {
 }
 
 // groupIsOutdated reports whether m has a later generation of the asker's group, or that group has
-// ended, which it may have done after a TAKEOVER.
+// ended, which it may have done after a recovery.
 func (r stateRequest) groupIsOutdated(m *slotmap.Map) bool {
 	if r.Group != "" && m.Group(r.Group) == nil {
 		return m.Version > r.Version
@@ -166,8 +166,8 @@ func (ms *Membership) askContactsForMap() {
 	process.CallAll(ms.addresses.Contacts(), ms.askContactForMap)
 }
 
-// askContactForMap asks a contact (see noteContacts) for a newer map. Nodes that joined while this
-// one was down may need its vote, need it to pass on their addresses, or have forgotten it.
+// askContactForMap asks a contact (Addresses.Contacts) for a newer map. Nodes that joined while
+// this one was down may need its vote, need it to pass on their addresses, or have forgotten it.
 func (ms *Membership) askContactForMap(addr string) {
 	me, version := ms.identity.Record(), ms.topology.Map().Version
 	m, err := ms.mapAtAddress(addr, version)
@@ -232,7 +232,7 @@ func (ms *Membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 }
 
 // askForMetaLeader notes if a peer knows a metadata leader, while this node knows neither that one
-// nor its own group's. See shard.unreachableLeader.
+// nor its own group's. See topology.Topology.GetsMapUpdates.
 func (ms *Membership) askForMetaLeader(peer *slotmap.Node) {
 	if ms.topology.MetaLeader() != "" || !ms.own.LeaderUnknown() {
 		return
@@ -262,6 +262,7 @@ func (ms *Membership) mapAtAddress(addr string, version uint64) (*slotmap.Map, e
 const MethodMetaState = "meta.latest"
 
 // metaState is what a node knows of the metadata group: its leader, and the end of its own log.
+// Only release 0.2.0 reads Self and the position.
 type metaState struct {
 	Self   string `json:"self,omitempty"`   // its own server id
 	Leader string `json:"leader,omitempty"` // server id
@@ -344,33 +345,6 @@ func (ms *Membership) askOthers(m *slotmap.Map, ask func(n *slotmap.Node)) {
 			ask(n)
 		}
 	})
-}
-
-// errEmptied is returned for a node that has come back without its data, and so has no map.
-var errEmptied = errors.New("the node has lost its data")
-
-// askMetaState asks n for its metaState. The call is refused if one of the two nodes does not know
-// the other's incarnation. But n is alive then, and may know a leader, so a second call goes to its
-// address. Each of the calls may take as long as timeout.
-func (ms *Membership) askMetaState(
-	ctx context.Context, n *slotmap.Node, r stateRequest, timeout time.Duration,
-) (*metaState, error) {
-	byID, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	body, err := ms.Bus.Call(byID, n.ServerID(), MethodMetaState, r.encode())
-	if errors.Is(err, bus.ErrWrongIncarnation) || errors.Is(err, bus.ErrDenied) {
-		byAddress, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		body, err = ms.Bus.CallMember(byAddress, ms.addresses.BusAddr(n), MethodMetaState, r.encode())
-		if _, ok := errors.AsType[*bus.RemoteError](err); ok {
-			return nil, errEmptied
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	state := &metaState{Self: n.ServerID()}
-	return state, json.Unmarshal(body, state)
 }
 
 // metaStateAtAddress asks whichever member of the cluster listens at addr. Neither side needs to

@@ -230,7 +230,7 @@ func openJoinAnswer(
 	return m, string(plain), err
 }
 
-// BusAddr is the address of a node that there is no connection to.
+// busAddr is the address of a node that there is no connection to.
 type busAddr string
 
 func (busAddr) Network() string { return "tcp" }

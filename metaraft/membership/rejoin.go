@@ -25,7 +25,7 @@ import (
 // The incarnation is written to the files before the first request that could put it into the map,
 // and only when the metadata group has just answered a trial request (confirmIncarnation). After
 // that the old directory is refused, even if no answer came: the cluster may have accepted the
-// request, would take the old data for lost, and a TAKEOVER would make a second master. The
+// request, would take the old data for lost, and a recovery would make a second master. The
 // operator can still import its keys.
 
 // rejoinLogInterval is the least time between two rounds of attempts whose failures are logged.

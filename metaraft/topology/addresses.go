@@ -386,7 +386,7 @@ func (v *Addresses) PublishAddress() {
 		v.checkHost()
 		v.expectPeers()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
-			if v.topology.MetaLeader() != "" { // otherwise findNewerMap needs them
+			if v.topology.MetaLeader() != "" { // otherwise they are asked for newer maps
 				v.forgetContacts()
 			}
 			select {
@@ -415,7 +415,7 @@ func (v *Addresses) shown() bool {
 	m := v.topology.Map()
 	known := m.Node(v.topology.Self())
 	if known == nil {
-		return true // this node has been forgotten; reconcile handles that
+		return true // this node has been forgotten; Reconcile handles that
 	}
 	if v.Config.Changing() {
 		return true // CONFIG SET changes the map first, so it is the configuration that may be old

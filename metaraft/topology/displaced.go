@@ -124,6 +124,7 @@ func (v *Addresses) MarkedMastersLoop() {
 	}
 }
 
+// ReachesClientPort reports whether a node's client port accepts a connection within a second.
 func (v *Addresses) ReachesClientPort(n *slotmap.Node) bool {
 	ctx, cancel := context.WithTimeout(v.Ctx, time.Second)
 	defer cancel()

@@ -31,8 +31,7 @@ import (
 //
 // Every member tells, even a torn one. So a group whose logs are all torn elects a leader as soon
 // as all voters are back, and a lone voter goes on at once. While a voter stays away the others may
-// have to wait for it, and name it (Awaited). A group that is rebuilt has new stores, which are not
-// torn.
+// have to wait for it, and name it (Awaited). A recovered group has new stores, which are not torn.
 //
 // The rule for newcomers (members.go) does not fit: only a leader ends their wait.
 //

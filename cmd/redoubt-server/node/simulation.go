@@ -15,7 +15,7 @@ import (
 )
 
 // Methods of Node that only simulations and tests use. The frontend calls the node's parts
-// directly. Those that only look must not wait for groups.mu: the nemesis calls them, and could not
+// directly. Those that only look must not wait for the agent: the nemesis calls them, and could not
 // strike while a member is being opened or closed.
 
 // Map is the newest map that this node knows.
