@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/redoubtdb/redoubt/metaraft/identity"
+	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -35,19 +36,19 @@ func (ag *Agent) sealOf(m *slotmap.Map, id slotmap.GroupID) string {
 
 // ReadSealed implements recovery.SeedDeps.ReadSealed.
 func (ag *Agent) ReadSealed(
-	ctx context.Context, plan string, id slotmap.GroupID, read func([]*shardgroup.Sealed) error,
+	ctx context.Context, plan string, g *slotmap.Group, read func([]*shardgroup.Sealed) error,
 ) error {
 	if !ag.mu.LockBefore(ctx) { // it is held for long while another member loads its keys
 		return ctx.Err()
 	}
 	defer ag.mu.Unlock()
-	m := ag.topology.Map()
+	m, id := ag.topology.Map(), g.ID
 	if ag.closing || plan == "" || ag.sealOf(m, id) != plan || ag.identity.Resetting() ||
 		ag.awaitsNewerMap(m) {
 		return shardgroup.ErrNotSealed
 	}
 	if ag.sealed[id].plan != plan {
-		if err := ag.seal(plan, id); err != nil {
+		if err := ag.seal(plan, g); err != nil {
 			ag.unseal(id)
 			return err
 		}
@@ -56,8 +57,10 @@ func (ag *Agent) ReadSealed(
 }
 
 // seal closes a group's members so that they stay closed after a restart, and opens all its stores.
-// The caller holds mu.
-func (ag *Agent) seal(plan string, id slotmap.GroupID) error {
+// The seed of g's generation is one of them, if this node has yet to take it: the stores from which
+// it was made may be set aside. The caller holds mu.
+func (ag *Agent) seal(plan string, g *slotmap.Group) error {
+	id := g.ID
 	ag.unseal(id)
 	for s := range ag.open {
 		if s.group == id {
@@ -68,11 +71,21 @@ func (ag *Agent) seal(plan string, id slotmap.GroupID) error {
 	if err := ag.noteMapLocked(); err != nil {
 		return err
 	}
-	members, err := ag.storedMembers()
+	names, err := ag.Deps.Storage.GroupNames()
 	sealed := sealedGroup{plan: plan}
 	defer func() { ag.sealed[id] = sealed }()
-	for _, s := range slices.DeleteFunc(members, func(s memberKey) bool { return s.group != id }) {
-		store, err := ag.openStore(s)
+	for _, name := range names {
+		var store *persistence.GroupStore
+		s, ok := memberOfStore(name)
+		switch {
+		case ok && s.group == id:
+			store, err = ag.openStore(s)
+		case name == shardgroup.SeedName(id, g.Seed):
+			s = memberKey{id, roleData, g.Generation}
+			store, err = ag.Deps.Storage.OpenGroup(name, persistence.GroupOptions{})
+		default:
+			continue
+		}
 		if err != nil {
 			return err
 		}

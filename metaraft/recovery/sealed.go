@@ -39,7 +39,8 @@ var codedErrors = []error{
 
 type sealedRequest struct {
 	Plan   string               `json:"plan"`
-	Store  shardgroup.StoreName `json:"store"`           // for methodLogs only the group counts
+	Group  slotmap.Group        `json:"group"`
+	Store  shardgroup.StoreName `json:"store,omitzero"`
 	After  replica.Entry        `json:"after,omitzero"`  // the caller's last entry
 	Offset uint64               `json:"offset,omitzero"` // how many bytes the caller has already
 }
@@ -59,7 +60,7 @@ func (s *Seeds) serve(ctx context.Context, method string, body []byte) (answer [
 	if err := json.Unmarshal(body, &r); err != nil {
 		return nil, err
 	}
-	err = s.dep.ReadSealed(ctx, r.Plan, r.Store.Group, func(all []*shardgroup.Sealed) (err error) {
+	err = s.dep.ReadSealed(ctx, r.Plan, &r.Group, func(all []*shardgroup.Sealed) (err error) {
 		answer, err = readSealed(method, r, all)
 		return err
 	})
@@ -136,9 +137,9 @@ func (l *sealedLog) serverID() string {
 // survey returns the logs that some nodes have of a group, and the highest generation of any store,
 // also a blank one. It fails unless all nodes are sealed for the plan.
 func (s *Seeds) survey(
-	ctx context.Context, plan string, id slotmap.GroupID, nodes []*slotmap.Node,
+	ctx context.Context, plan string, g *slotmap.Group, nodes []*slotmap.Node,
 ) (logs []*sealedLog, generation uint64, _ error) {
-	r := sealedRequest{Plan: plan, Store: shardgroup.StoreName{Group: id}}
+	r := sealedRequest{Plan: plan, Group: *g}
 	answers, errs := process.AskAll(nodes, func(n *slotmap.Node) (l []shardgroup.SealedLog, _ error) {
 		body, err := s.ask(ctx, n, methodLogs, r)
 		if err == nil {
@@ -161,10 +162,10 @@ func (s *Seeds) survey(
 
 // copySnapshot stores the snapshot of a sealed store in a blank one.
 func (s *Seeds) copySnapshot(
-	ctx context.Context, plan string, from *sealedLog, to *persistence.GroupStore,
+	ctx context.Context, plan string, g *slotmap.Group, from *sealedLog, to *persistence.GroupStore,
 ) error {
 	snapshot, err := shardgroup.CopySnapshot(func(offset uint64) ([]byte, error) {
-		r := sealedRequest{Plan: plan, Store: from.Store, Offset: offset}
+		r := sealedRequest{Plan: plan, Group: *g, Store: from.Store, Offset: offset}
 		return s.ask(ctx, from.node, methodSnapshot, r)
 	})
 	if err != nil {
@@ -176,10 +177,10 @@ func (s *Seeds) copySnapshot(
 // copyEntries continues the log of a store with a sealed one. One entry may be longer than an
 // answer can be, so a full answer is followed by another.
 func (s *Seeds) copyEntries(
-	ctx context.Context, plan string, from *sealedLog, to *persistence.GroupStore,
+	ctx context.Context, plan string, g *slotmap.Group, from *sealedLog, to *persistence.GroupStore,
 ) error {
 	return replica.Continue(to, func(after replica.Entry) (entries []byte, _ error) {
-		r := sealedRequest{Plan: plan, Store: from.Store, After: after}
+		r := sealedRequest{Plan: plan, Group: *g, Store: from.Store, After: after}
 		for ; r.Offset <= 2*persistence.MaxEntryBytes; r.Offset += bus.MaxBody {
 			part, err := s.ask(ctx, from.node, methodEntries, r)
 			if err != nil {

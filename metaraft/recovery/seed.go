@@ -26,9 +26,10 @@ type SeedDeps struct {
 	Room     func() int64  // see persistence.SpaceReporter
 
 	// ReadSealed seals this node's members of a group, and calls read with their stores, of all
-	// generations. It returns shardgroup.ErrNotSealed unless the plan seals the group here.
+	// generations. It returns shardgroup.ErrNotSealed unless the plan seals the group here. g is
+	// from the origin's map, which may be newer than this node's.
 	ReadSealed func(
-		ctx context.Context, plan string, id slotmap.GroupID, read func([]*shardgroup.Sealed) error,
+		ctx context.Context, plan string, g *slotmap.Group, read func([]*shardgroup.Sealed) error,
 	) error
 }
 
@@ -59,7 +60,7 @@ type Seed struct {
 func (s *Seeds) Load(
 	ctx context.Context, plan string, g *slotmap.Group, nodes []*slotmap.Node,
 ) (*Seed, error) {
-	logs, generation, err := s.survey(ctx, plan, g.ID, nodes)
+	logs, generation, err := s.survey(ctx, plan, g, nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -117,12 +118,12 @@ func (seed *Seed) load(
 	}
 	defer scratch.Close()
 	if base.HasSnapshot {
-		if err := s.copySnapshot(ctx, plan, base, scratch); err != nil {
+		if err := s.copySnapshot(ctx, plan, g, base, scratch); err != nil {
 			return err
 		}
 	}
 	for _, from := range slices.Compact([]*sealedLog{base, best}) {
-		if err := s.copyEntries(ctx, plan, from, scratch); err != nil {
+		if err := s.copyEntries(ctx, plan, g, from, scratch); err != nil {
 			return err
 		}
 	}

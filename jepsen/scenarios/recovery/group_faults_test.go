@@ -222,3 +222,28 @@ func importSetAside(t *testing.T, h *sim.Host, name string) []byte {
 	must(err)
 	return file
 }
+
+// The origin's disk is full at COMMIT, so it cannot begin with its seed. The best log, from which
+// that is made, is set aside by then. A second recovery must use the seed, and not the origin's old
+// store.
+func TestSecondRecoveryFindsTheSeed(t *testing.T) {
+	withFive(t, func(t *testing.T, c *sim.Cluster, lost []int, origin, best, _ int) {
+		check, id := simtest.Watch(t, c), sim.GroupOf(c, origin)
+		c.Kill(origin)
+		time.Sleep(time.Second)
+		lose(t, c, lost...)
+		simtest.Restart(t, c, origin)
+		p, node := simtest.Prepare(t, c, origin, lost...), c.Node(origin)
+		c.Hosts[origin].Disk.SetFault(func(what, _ string) error {
+			if g := node.Map().Group(id); g.Seed == p.ID && g.Recovery == nil && what != "log" {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		simtest.Commit(t, c, p)
+		awaitSetAside(t, c, best, "group-"+string(id))
+		simtest.TakeOver(t, c, best)
+		check()
+		awaitNoSeeds(t, c)
+	})
+}
