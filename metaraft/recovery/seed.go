@@ -47,7 +47,8 @@ type Seed struct {
 	*shardgroup.Seed
 	Generation uint64   // the highest one of the map, or of any sealed store
 	Lines      []string // for the plan: where the state is from, and what it lacks
-	// Lossy says that it is empty, or lacks something that a survivor has stored or applied.
+	// Lossy says that it is empty, is of an ended generation, or lacks something that a survivor has
+	// stored or applied.
 	Lossy bool
 
 	seeds *Seeds
@@ -139,6 +140,9 @@ func (seed *Seed) load(
 	if best == all[0] && len(givenUp) == 0 && best.Store.Generation == seed.Generation &&
 		isMajority(peers, voters) {
 		loss = "nothing is lost"
+	}
+	if g.Seed != "" && best.Store.Generation < g.Generation { // it has yet to be set aside
+		seed.Lossy, loss = true, "that is from before the last recovery; "+loss
 	}
 	from := fmt.Sprintf("from %s, entry %d; %s", best.node.ID, best.Last.Index, loss)
 	seed.Lines = append([]string{from}, givenUp...)

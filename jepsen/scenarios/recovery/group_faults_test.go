@@ -247,3 +247,32 @@ func TestSecondRecoveryFindsTheSeed(t *testing.T) {
 		awaitNoSeeds(t, c)
 	})
 }
+
+// The successor has taken writes, and is lost. A node returns whose full disk keeps it from setting
+// its store of the ended group aside. TAKEOVER must not go back to that store.
+func TestTakeoverRefusesAnEndedGeneration(t *testing.T) {
+	simtest.Simulate(t, 10, 5, func(t *testing.T, c *sim.Cluster) {
+		const master, replica = 0, 5
+		id, key := sim.GroupOf(c, master), sim.KeyOf(c.FirstSlot(master))
+		witness := c.WitnessOf(0, id)
+		simtest.Do(t, c, master, "SET", key, "old")
+		lose(t, c, master, witness)
+		simtest.TakeOver(t, c, replica)
+		simtest.Do(t, c, replica, "SET", key, "new")
+		simtest.LoseNow(c, replica)
+		simtest.AwaitFailed(t, c, c.ID(replica))
+		simtest.Return(t, c, master)
+		node := c.Node(master)
+		c.Hosts[master].Disk.SetFault(func(what, _ string) error {
+			if g := node.Map().Group(id); g.Generation > 0 && g.Recovery == nil && what == "file" {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		simtest.Await(t, "the master is back", func() bool {
+			return node.Map().Group(id).Generation > 0 && !node.Map().Node(c.ID(master)).Failed
+		})
+		err := c.Call(master, "CLUSTER", "FAILOVER", "TAKEOVER").Err
+		mustFail(t, err, "from before the last recovery")
+	})
+}
