@@ -63,10 +63,3 @@ func SlotSteps(machine *fsm.Machine) (steps []slotmap.SlotStep) {
 func HasCompleteStage(m *fsm.Machine) bool {
 	return slices.ContainsFunc(m.Stages(), func(s fsm.StageInfo) bool { return s.Handoff != 0 })
 }
-
-// Suffices reports whether a seed can be built from this member's store alone. That of a witness
-// has the keys only if its log is whole, or its snapshot is more than a marker.
-func Suffices(g *Group) bool {
-	return !g.Witness() || g.replica.SnapshotBytes() > markerBytes ||
-		g.replica.SnapshotIndex() == 0 && g.replica.LastIndex() > 0
-}

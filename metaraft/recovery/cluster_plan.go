@@ -253,7 +253,6 @@ type groupState struct {
 	master     slotmap.NodeID    // of that generation
 	log        *slotmap.GroupLog // that the master has reported
 	electable  bool
-	holder     slotmap.NodeID // a node from whose store alone a seed can be built
 }
 
 // askGroups asks the survivors for their members, until each group that can elect a master has one.
@@ -286,10 +285,7 @@ func (p *planning) askGroups(ctx context.Context) (map[slotmap.GroupID]groupStat
 // with adds a node's member.
 func (g groupState) with(node slotmap.NodeID, m memberState) groupState {
 	if m.Generation > g.generation {
-		g = groupState{generation: m.Generation, holder: g.holder}
-	}
-	if m.Suffices {
-		g.holder = node
+		g = groupState{generation: m.Generation}
 	}
 	if m.Generation == g.generation {
 		g.electable = g.electable || m.Electable
@@ -306,37 +302,53 @@ func (p *planning) readGroups(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var seeded, memberless []*slotmap.Group
 	for _, g := range p.latest.Groups() {
-		line := ""
 		switch state, origin := groups[g.ID], p.originOf(g); {
 		case state.log != nil:
 			p.survey.Logs[g.ID] = state.log
-			line = fmt.Sprintf("master %s has a majority; nothing is lost", state.master)
-		case origin != nil:
-			p.seal.Groups, p.origins = append(p.seal.Groups, g.ID), append(p.origins, origin)
+			p.groupLines[g.ID] = []string{
+				fmt.Sprintf("master %s has a majority; nothing is lost", state.master)}
 			continue
-		case state.holder != "":
-			line = fmt.Sprintf("no member survives, but %s has a copy; it is left for later: "+
-				"make a node a replica of %s, and recover it there", state.holder, g.Members[0])
+		case origin != nil:
+			seeded, p.origins = append(seeded, g), append(p.origins, origin)
 		default:
-			p.survey.Gone = append(p.survey.Gone, g.ID)
-			line = "no copy survives; the slots become unassigned, and need a backup"
+			memberless = append(memberless, g)
 		}
-		p.groupLines[g.ID] = []string{line}
+		p.seal.Groups = append(p.seal.Groups, g.ID)
 	}
-	if len(p.origins) == 0 {
+	if len(p.seal.Groups) == 0 {
 		return nil
 	}
 	if err := p.sealAll(ctx); err != nil {
 		return err
 	}
+	for _, g := range memberless {
+		if err := p.findCopy(ctx, g); err != nil {
+			return err
+		}
+	}
 	r := request{Plan: p.seal.Plan, Map: p.latest}
 	seeds, err := askAll[loadedSeed](ctx, p.Cluster, p.origins, methodLoad, r)
 	for i, seed := range seeds {
-		id := p.seal.Groups[i]
+		id := seeded[i].ID
 		seed.Log.Generation = max(seed.Log.Generation, groups[id].generation) + 1
 		p.survey.Logs[id], p.groupLines[id] = &seed.Log, seed.Lines
 	}
+	return err
+}
+
+// findCopy decides about a sealed group of which no member survives.
+func (p *planning) findCopy(ctx context.Context, g *slotmap.Group) error {
+	logs, _, err := p.dep.Seeds.survey(ctx, p.seal.Plan, g, p.seal.Survivors)
+	line := "no copy survives; the slots become unassigned, and need a backup"
+	if i := slices.IndexFunc(logs, func(l *sealedLog) bool { return l.HasKeys }); i >= 0 {
+		line = fmt.Sprintf("no member survives, but %s has a copy; it is left for later: "+
+			"make a node a replica of %s, and recover it there", logs[i].node.ID, g.Members[0])
+	} else {
+		p.survey.Gone = append(p.survey.Gone, g.ID)
+	}
+	p.groupLines[g.ID] = []string{line}
 	return err
 }
 

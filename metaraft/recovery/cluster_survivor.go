@@ -259,7 +259,6 @@ type memberState struct {
 	Group      slotmap.GroupID   `json:"group"`
 	Generation uint64            `json:"generation,omitempty"`
 	Electable  bool              `json:"electable,omitempty"` // most of its voters survive
-	Suffices   bool              `json:"suffices,omitempty"`  // a seed can be built from it alone
 	Log        *slotmap.GroupLog `json:"log,omitempty"`       // if it is the master
 }
 
@@ -271,7 +270,7 @@ func (c *Cluster) serveGroups(ctx context.Context, _ request) ([]memberState, er
 		voters := g.Replica().Configuration().VoterIDs()
 		all := len(voters)
 		electable := 2*len(slices.DeleteFunc(voters, seal.Excludes)) > all
-		states[i] = memberState{g.ID(), g.Generation(), electable, shardgroup.Suffices(g), nil}
+		states[i] = memberState{g.ID(), g.Generation(), electable, nil}
 		if electable {
 			wg.Go(func() { states[i].Log, _ = shardgroup.ReportLog(ctx, g) })
 		}

@@ -36,6 +36,28 @@ func TestCoordinatorIsLostBeforeCommit(t *testing.T) {
 	})
 }
 
+// The lost coordinator was the last member of a group, whose witness it has sealed. The next plan
+// still finds the witness's copy.
+func TestSealedWitnessHasTheLastCopy(t *testing.T) {
+	simtest.Simulate(t, 4, 2, func(t *testing.T, c *sim.Cluster) {
+		simtest.Do(t, c, 0, "SET", sim.KeyOf(0), "kept")
+		simtest.Await(t, "the witness has it", func() bool { return c.OnlyOn(0, 2) == nil })
+		witness := c.WitnessOf(0, sim.GroupOf(c, 0))
+		c.Fill(witness, "witness-", "stable") // no master is elected, so the group is sealed
+		simtest.LoseNow(c, 0)
+		p, err := c.Prepare(2, simtest.IDs(c, 0), "METADATA")
+		if err != nil || !p.Says("0-8191: from") {
+			t.Fatal(p, err)
+		}
+		c.Hosts[witness].Disk.SetFault(nil)
+		simtest.LoseNow(c, 2)
+		simtest.MustSay(t, simtest.Recover(t, c, 1, 0, 2), "0-8191", "left for later")
+		simtest.Rejoin(t, c, 0)
+		simtest.Recover(t, c, 0, 2)
+		simtest.MustKeep(t, c, 0)
+	})
+}
+
 // commitAlone has the coordinator commit, and kills it at its next write. No survivor hears of it.
 func commitAlone(t *testing.T, c *sim.Cluster, p sim.Plan) {
 	t.Helper()
