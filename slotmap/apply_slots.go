@@ -53,7 +53,7 @@ func applyUnassignSlots(d *draft, c Change) error {
 		}
 	}
 	for i := range SlotsOf(c.Slots) {
-		late := c.Epoch != 0 && d.slot(i).epoch > c.Epoch // see Abandon
+		late := c.Epoch != 0 && d.slot(i).epoch > c.Epoch // release 0.2.0 sets Epoch to its fence
 		if d.slot(i).owner == c.Group && !late {
 			d.seize(i, d.slot(i).firstClaim())
 		}

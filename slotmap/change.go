@@ -25,8 +25,6 @@ const (
 	KindRenewIncarnation Kind = "renew-incarnation"
 	KindBumpEpoch        Kind = "bump-epoch"
 	KindSetConfigEpoch   Kind = "set-config-epoch"
-	KindTakeover         Kind = "takeover"
-	KindSkipEntry        Kind = "skip-entry"
 	KindRaiseLevel       Kind = "raise-level"
 	KindBeginMigrations  Kind = "begin-migrations"
 	KindQueueSlots       Kind = "queue-slots"
@@ -39,19 +37,25 @@ const (
 	KindAddLibraries     Kind = "add-libraries"
 	KindSetLibraries     Kind = "set-libraries"
 	KindDropLibrary      Kind = "drop-library"
-	KindClaimSlots       Kind = "claim-slots"
-	KindClaimGeneration  Kind = "claim-generation"
-	KindClaimVoter       Kind = "claim-voter"
-	KindClaimSkipped     Kind = "claim-skipped"
-	KindRetakeSlots      Kind = "retake-slots"
-	KindSeizeSlots       Kind = "seize-slots"
-	KindReturnNode       Kind = "return-node"
 	KindSetDiskFull      Kind = "set-disk-full"
 	KindAskWitness       Kind = "ask-witness"
 	KindSetDiskHangs     Kind = "set-disk-hangs"
 	KindBeginRecovery    Kind = "begin-recovery"
 	KindFinishRecovery   Kind = "finish-recovery"
 	KindCancelRecovery   Kind = "cancel-recovery"
+)
+
+// The kinds that only release 0.2.0 has written. They have no constructors: see legacy.go.
+const (
+	KindTakeover        Kind = "takeover"
+	KindSkipEntry       Kind = "skip-entry"
+	KindClaimSlots      Kind = "claim-slots"
+	KindClaimGeneration Kind = "claim-generation"
+	KindClaimVoter      Kind = "claim-voter"
+	KindClaimSkipped    Kind = "claim-skipped"
+	KindRetakeSlots     Kind = "retake-slots"
+	KindSeizeSlots      Kind = "seize-slots"
+	KindReturnNode      Kind = "return-node"
 )
 
 // Change is one step from a Map to the next. Which fields count depends on the kind; make changes
@@ -269,7 +273,7 @@ func AssignSlots(group GroupID, slots []Range) Change {
 
 // UnassignSlots makes slots of a group unassigned. A hand-over without a target must be under way
 // for them, unless force is set, which is only for a group that is gone for good. Slots that the
-// group does not own are left alone.
+// group does not own are left alone. Only release 0.2.0 proposes it, for RESET.
 func UnassignSlots(group GroupID, slots []Range, force bool) Change {
 	return Change{Kind: KindUnassignSlots, Group: group, Slots: slots, Force: force}
 }

@@ -79,7 +79,7 @@ func TestImportDirectories(t *testing.T) {
 			t.Error("the import has made the cluster more open")
 		}
 	})
-	t.Run("only keys from before a TAKEOVER", func(t *testing.T) {
+	t.Run("only keys from before a recovery", func(t *testing.T) {
 		to := loneNode(t, server)
 		dirs := formats.Unpack(t, "format2/takeover")
 		for _, dir := range dirs {
@@ -90,7 +90,7 @@ func TestImportDirectories(t *testing.T) {
 				}
 			}
 		}
-		imports(t, to, "before a TAKEOVER", dirs...)
+		imports(t, to, "before a recovery", dirs...)
 		imports(t, to, "", append(dirs, "--salvage")...)
 		if to.Call(0, "EXISTS", "{b}lost").Value.Integer() != 1 {
 			t.Error("--salvage has not loaded the older generation")

@@ -16,7 +16,7 @@ import (
 //
 // So the data directory notes the map by which a store is sealed, reopened or removed, before that
 // is done. No member of a data group opens under an older map; the metadata log or a peer brings a
-// newer one. A config file of a former cluster is refused, since nobody would.
+// newer one. A config file of a former cluster is refused, since no newer map would come for it.
 
 // notedMap names a map in identityFile. It has a checksum of its own, so that release 0.2.0, which
 // does not know it, can read the file.

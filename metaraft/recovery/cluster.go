@@ -204,7 +204,7 @@ func (c *Cluster) Cancel(ctx context.Context, id string) error {
 	}
 	defer c.commanding.Unlock()
 	if c.dep.Identity.Record().Cluster == p.seal.Plan {
-		return fmt.Errorf("too late: plan %s is committed", p.seal.Plan)
+		return committedPlan(p.seal.Plan)
 	}
 	if err := c.cancel(ctx, p); err != nil {
 		return fmt.Errorf("the survivors stay sealed until this node can write: %w", err)
@@ -231,7 +231,7 @@ func (c *Cluster) ownPlan(id string) (*clusterPlan, error) {
 	case p != nil && (id == "" || id == p.seal.Plan):
 		return p, nil
 	case c.dep.Map().FoundedBy(id):
-		return nil, fmt.Errorf("too late: plan %s is committed", id)
+		return nil, committedPlan(id)
 	case seal != nil && (id == "" || id == seal.Plan):
 		return nil, seal.Advice()
 	}

@@ -43,7 +43,6 @@ const (
 	// A node names the command in its log after leaderlessTimeouts node time-outs without a
 	// metadata leader, and then every adviceInterval.
 	leaderlessTimeouts = 10
-	adviceInterval     = time.Minute
 )
 
 // request is the body of all calls. Which fields count depends on the method.
@@ -225,7 +224,7 @@ func (c *Cluster) serveSeal(_ context.Context, r request) (replaced []string, er
 // metaLog is the answer to methodMetaLog.
 type metaLog struct {
 	Last      replica.Entry `json:"last"`
-	Committed *slotmap.Map  `json:"committed"` // the newest map known to be
+	Committed *slotmap.Map  `json:"committed"` // the newest map known to be committed
 }
 
 func (c *Cluster) serveMetaLog(context.Context, request) (l metaLog, err error) {

@@ -44,8 +44,8 @@
 //     return, begin empty.
 //
 // CANCEL commits CancelRecovery, and the old members run again. Only one of the two takes effect.
-// The map cancels by itself when the plan is out of date, and an origin cancels a plan of its own
-// that has no command behind it, as after a restart. Nothing is resumed: the operator repeats the
+// The map cancels by itself when the plan is out of date, and an origin cancels a plan in its name
+// that it does not know, as after a restart. Nothing is resumed: the operator repeats the
 // command. Only a lost node's member of this group is shut out, since other groups may need it.
 //
 // TAKEOVER is PREPARE and COMMIT in one. It takes the silent nodes that are marked as failed for

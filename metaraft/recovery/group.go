@@ -25,8 +25,8 @@ const (
 	changeTimeout = 10 * time.Second
 	// leadTimeout is how long COMMIT waits for the successor's master. A large seed loads longer.
 	leadTimeout = 10 * time.Second
-	// warningInterval is how often the log says that this node's group waits for an operator.
-	warningInterval = time.Minute
+	// adviceInterval is how often the log says that a group, or the cluster, waits for an operator.
+	adviceInterval = time.Minute
 )
 
 // Topology is what the recovery of one group needs of the metadata group.
@@ -51,7 +51,7 @@ type GroupDeps struct {
 type Group struct {
 	dep  GroupDeps
 	bus  *bus.Bus                  // set by Handle
-	plan atomic.Pointer[groupPlan] // that has a command behind it; nil: none
+	plan atomic.Pointer[groupPlan] // that this process has prepared, or is preparing; nil: none
 }
 
 // NewGroup returns a Group that answers no calls yet.
@@ -162,7 +162,7 @@ func (r *Group) build(ctx context.Context, p *groupPlan, m *slotmap.Map) error {
 	return nil
 }
 
-// abandon takes the command from behind a plan, and cancels it. If that fails, Run does it.
+// abandon drops this node's plan, and cancels it in the map. If that fails, Run does it.
 func (r *Group) abandon(ctx context.Context, p *groupPlan) {
 	if r.plan.CompareAndSwap(p, nil) && r.dep.Topology.Map().Group(p.group).SealedFor(p.id) {
 		_, _ = r.change(context.WithoutCancel(ctx), slotmap.CancelRecovery(p.group, p.id))
@@ -231,7 +231,7 @@ func (r *Group) Cancel(ctx context.Context, id string) error {
 		return err
 	}
 	if groupOfPlan(m, id) != nil {
-		return fmt.Errorf("too late: plan %s is committed", id)
+		return committedPlan(id)
 	}
 	if p := r.plan.Load(); p != nil && p.id == id {
 		r.forget(p)
@@ -254,6 +254,8 @@ func groupOfPlan(m *slotmap.Map, id string) *slotmap.Group {
 	}
 	return nil
 }
+
+func committedPlan(id string) error { return fmt.Errorf("too late: plan %s is committed", id) }
 
 func unknownPlan(id string) error {
 	return fmt.Errorf("unknown plan %s: it was cancelled, or is out of date; PREPARE a new one", id)
@@ -278,7 +280,7 @@ func (r *Group) Run(ctx context.Context) {
 		r.dropStale(ctx)
 		if advice := r.ownAdvice(); advice == "" {
 			warned = time.Time{}
-		} else if time.Since(warned) >= warningInterval {
+		} else if time.Since(warned) >= adviceInterval {
 			r.dep.Logger.Warn("this node's group has no master", "hint", advice)
 			warned = time.Now()
 		}
@@ -305,7 +307,7 @@ func (r *Group) ownAdvice() string {
 }
 
 // dropStale forgets this node's plan if the map has ended it, and cancels a plan in the map that
-// names this node as its origin and has no command behind it.
+// names this node as its origin and that this process does not know.
 func (r *Group) dropStale(ctx context.Context) {
 	if p := r.plan.Load(); p != nil && p.begun.Load() &&
 		!r.dep.Topology.Map().Group(p.group).SealedFor(p.id) {

@@ -202,7 +202,7 @@ func FuzzRecord(f *testing.F) {
 	})
 }
 
-// A witness may be closed while a TAKEOVER reads its log. That must not end the node.
+// A store may be closed while another goroutine reads its log. That must not end the node.
 func TestLogIsClosedWhileItIsRead(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "wal")
 	check(t, Create(dir))

@@ -58,7 +58,7 @@ func (r *reader) readGroup(id slotmap.GroupID, stores []storeAt) (*replayed, err
 		return nil, fmt.Errorf("%s: %w", base.path(), err)
 	}
 	if r.isOutdated(base, members) {
-		gap = base.path() + " is from before a TAKEOVER, and no directory has later keys"
+		gap = base.path() + " is from before a recovery, and no directory has later keys"
 	}
 	if r.setAside {
 		gap = base.dir.Path() + " was set aside, and its group may have gone on"
@@ -117,7 +117,7 @@ func (r *reader) mapGroup(s storeAt) *slotmap.Group {
 func (r *reader) isOutdated(base *member, members []*member) bool {
 	for _, m := range members {
 		if m.hasKeys && !m.Witness && m.Generation < base.Generation {
-			r.note("%s is from before a TAKEOVER, and is left out", m.path())
+			r.note("%s is from before a recovery, and is left out", m.path())
 		}
 	}
 	g := r.mapGroup(base.storeAt)

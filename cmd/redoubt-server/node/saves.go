@@ -27,7 +27,7 @@ var (
 )
 
 var errNoGroup = process.ReplyError("ERR this node has no data group at the moment: " +
-	"it may be starting, or rebuilding its group")
+	"it may be starting, or sealed for a recovery")
 
 // errNotRestored is returned when SAVE or BGSAVE comes before the log is applied.
 var errNotRestored = process.ReplyError("ERR the snapshot would lack keys: this node has yet to " +
