@@ -102,15 +102,12 @@ func decodeIndex(answer []byte, err error) (uint64, error) {
 	return binary.BigEndian.Uint64(answer), nil
 }
 
-// Removed asks the group's leader whether this member is out of the configuration.
-func (g *Group) Removed(ctx context.Context) bool { return g.askLeader(ctx) == "no" }
-
-// askLeader returns the leader's answer from serveMember, "" if there is none. A member that was
-// removed while it was away hears from no leader, so it looks the leader up in the map.
+// Removed reports whether the group's leader says that this member is out of the configuration. A
+// member that was removed while it was away hears from no leader, so it looks that up in the map.
 //
 // The map's leader is not asked if its term is older than this member's last entry. It may have
 // been paused, and know neither that it is deposed nor that this member was added.
-func (g *Group) askLeader(ctx context.Context) string {
+func (g *Group) Removed(ctx context.Context) bool {
 	leader, _ := g.replica.Leader()
 	if m := g.topology.Map(); leader == "" && m.Group(g.opt.ID) != nil {
 		group := m.Group(g.opt.ID)
@@ -119,11 +116,8 @@ func (g *Group) askLeader(ctx context.Context) string {
 		}
 	}
 	if leader == "" || leader == g.opt.ServerID {
-		return ""
+		return false
 	}
 	answer, err := g.call(ctx, leader, "member", []byte(g.opt.ServerID))
-	if err != nil {
-		return ""
-	}
-	return string(answer)
+	return err == nil && string(answer) == "no"
 }

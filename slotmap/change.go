@@ -88,7 +88,7 @@ type Change struct {
 	By         GroupID `json:"by,omitempty"`         // see MadeBy
 	Generation uint64  `json:"generation,omitempty"` // of By
 
-	// SkipEntry
+	// KindSkipEntry; Version is of other kinds too
 	Entry   *LogEntry `json:"entry,omitempty"`
 	Agreed  []string  `json:"agreed,omitempty"`  // server ids
 	Version uint64    `json:"version,omitempty"` // of the map from which the change was made

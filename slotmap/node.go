@@ -202,8 +202,8 @@ type Group struct {
 	// map since. Only a TAKEOVER of release 0.2.0 fills it.
 	OlderWitnesses []NodeID `json:"older_witnesses,omitempty"`
 
-	// Skipped are the entries of the group's log, by index, that no member may apply (see
-	// SkipEntry).
+	// Skipped are the entries of the group's log, by index, that no member may apply. Only
+	// release 0.2.0 adds to them.
 	Skipped []LogEntry `json:"skipped,omitempty"`
 }
 

@@ -115,7 +115,7 @@ func (ms *Membership) askNodeInfo(ctx context.Context, addr string) (nodeInfo, e
 }
 
 // serveWho tells this node's present and former identities, even to a stranger that is otherwise
-// refused. FORGET and RESET on a node of release 0.2.0 ask for them.
+// refused. Only release 0.2.0 reads them, for FORGET and RESET; others call it to show a stamp.
 func (ms *Membership) serveWho(context.Context, bus.Identity, []byte) ([]byte, error) {
 	h := ms.nodeInfo()
 	return json.Marshal(nodeInfo{

@@ -341,7 +341,7 @@ func (s *suspects) held() (e Entry, ok bool) {
 }
 
 // Skipped returns the entries that this member skips: Options.Skipped of this and earlier starts,
-// and any that Recover has given up in this store. The caller must not change them.
+// and any that release 0.2.0 has given up in this store. The caller must not change them.
 func (r *Replica) Skipped() []Entry {
 	if r.machine.suspects == nil {
 		return nil
