@@ -89,16 +89,23 @@ func TestClusterIsRecovered(t *testing.T) {
 func TestHealthyGroupServesThroughARecovery(t *testing.T) {
 	simtest.Simulate(t, 8, 2, func(t *testing.T, c *sim.Cluster) {
 		check := simtest.Watch(t, c)
-		lost := metaMajority(t, c, nil, 0, 2, 4)
+		master, odd := 0, 0 // of the group with fewer of the five metadata voters
+		for _, h := range c.MetaVoters() {
+			odd += h % 2
+		}
+		if odd < 3 {
+			master = 1
+		}
+		lost := metaMajority(t, c, nil, master, master+2, master+4, master+6)
 		simtest.Lose(t, c, lost...)
 		time.Sleep(5 * time.Second)
-		key, slowest := sim.KeyOf(c.FirstSlot(0)), make(chan time.Duration)
+		key, slowest := sim.KeyOf(c.FirstSlot(master)), make(chan time.Duration)
 		stop := make(chan struct{})
 		go func() {
 			var worst time.Duration
 			for {
 				began := time.Now()
-				if err := c.Call(0, "SET", key, "v").Err; err != nil {
+				if err := c.Call(master, "SET", key, "v").Err; err != nil {
 					t.Errorf("a write is refused: %v", err)
 				}
 				worst = max(worst, time.Since(began))
@@ -110,8 +117,8 @@ func TestHealthyGroupServesThroughARecovery(t *testing.T) {
 				}
 			}
 		}()
-		p := simtest.Prepare(t, c, 2, lost...)
-		simtest.MustSay(t, p, "master "+string(c.ID(0)), "nothing is lost")
+		p := simtest.Prepare(t, c, master+2, lost...)
+		simtest.MustSay(t, p, "master "+string(c.ID(master)), "nothing is lost")
 		time.Sleep(10 * time.Second)
 		simtest.Commit(t, c, p)
 		time.Sleep(3 * time.Second)
