@@ -47,10 +47,10 @@ func openDamaged(t *testing.T, work string) string {
 		t.Errorf("not a CorruptError: %v", err)
 		return ""
 	}
-	if c.Remove != dataDirOf(groupDir(work)) || !strings.HasPrefix(c.Path, groupDir(work)) {
-		t.Errorf("names %s, says to remove %s", c.Path, c.Remove)
+	if c.DataDir != dataDirOf(groupDir(work)) || !strings.HasPrefix(c.Path, groupDir(work)) {
+		t.Errorf("names %s, says to move %s", c.Path, c.DataDir)
 	}
-	for _, part := range []string{c.Path, "remove all that is in " + c.Remove, "snapshot"} {
+	for _, part := range []string{c.Path, "move " + c.DataDir + " aside", "snapshot"} {
 		if !strings.Contains(err.Error(), part) {
 			t.Errorf("%q is not in %q", part, err)
 		}

@@ -51,16 +51,16 @@ var (
 
 // CorruptError is damage found in a file: errors.Is(err, ErrCorrupt).
 type CorruptError struct {
-	Path   string // the file or directory that is damaged
-	Remove string // the data directory, which must be emptied for the node to start over
-	Err    error
+	Path    string // the file or directory that is damaged
+	DataDir string // which must be moved aside for the node to start over
+	Err     error
 }
 
 func (e *CorruptError) Error() string {
 	return fmt.Sprintf("%s: %v: %v; "+
 		"if every group of this node has other members that are healthy, "+
-		"stop it and remove all that is in %s: the node will rejoin and fetch snapshots",
-		e.Path, ErrCorrupt, e.Err, e.Remove)
+		"stop it and move %s aside: the node will rejoin and fetch snapshots",
+		e.Path, ErrCorrupt, e.Err, e.DataDir)
 }
 
 // Is makes errors.Is(err, ErrCorrupt) true.

@@ -72,8 +72,8 @@ func (s *specimen) try(t *testing.T, file string, damaged []byte, what string) {
 		slog.New(slog.DiscardHandler))
 	if err != nil {
 		var c *CorruptError
-		if !errors.As(err, &c) || c.Remove != dataDirOf(dir) || !strings.HasPrefix(c.Path, dir) ||
-			!strings.Contains(err.Error(), "remove all that is in "+c.Remove) {
+		if !errors.As(err, &c) || c.DataDir != dataDirOf(dir) || !strings.HasPrefix(c.Path, dir) ||
+			!strings.Contains(err.Error(), "move "+c.DataDir+" aside") {
 			t.Errorf("%s: refused with %v", what, err)
 		}
 		return

@@ -323,11 +323,11 @@ func (g *groupFiles) damage(err error) error {
 		return err
 	}
 	if held, ok := errors.AsType[*disk.DamageError](err); ok {
-		return &CorruptError{Path: held.Path, Remove: dataDirOf(g.path), Err: held.Err}
+		return &CorruptError{Path: held.Path, DataDir: dataDirOf(g.path), Err: held.Err}
 	}
 	var missing *fs.PathError
 	if errors.Is(err, fs.ErrNotExist) && errors.As(err, &missing) {
-		return &CorruptError{Path: missing.Path, Remove: dataDirOf(g.path), Err: syscall.ENOENT}
+		return &CorruptError{Path: missing.Path, DataDir: dataDirOf(g.path), Err: syscall.ENOENT}
 	}
 	return err
 }

@@ -69,7 +69,7 @@ func damageFile(
 }
 
 var advice = regexp.MustCompile(
-	`damaged.* remove all that is in (\S+): the node will rejoin and fetch`)
+	`damaged.* move (\S+) aside: the node will rejoin and fetch`)
 
 // restartByAdvice starts a node that has to refuse, and does what it says.
 func restartByAdvice(t *testing.T, c *Cluster, server string, i int, what string) {
@@ -85,9 +85,9 @@ func restartByAdvice(t *testing.T, c *Cluster, server string, i int, what string
 		path = filepath.Join(c.Dir, path)
 	}
 	if _, err := os.Stat(path); err != nil || !strings.HasPrefix(path, c.DataDir(i)) {
-		t.Fatalf("%s: the advice is to remove %s (%v)", what, path, err)
+		t.Fatalf("%s: the advice is to move %s (%v)", what, path, err)
 	}
-	if err := os.RemoveAll(path); err != nil {
+	if err := os.Rename(path, filepath.Join(t.TempDir(), "aside")); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.Start(i); err != nil {

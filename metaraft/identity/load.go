@@ -151,7 +151,7 @@ func checkOrphans(s persistence.Storage, disk *diskIdentity) error {
 
 // checkStores refuses a data directory in which a group's directory is missing: a member that has
 // lost its log and its votes must not act under its old server id. The remaining stores may be the
-// last copies of their groups, so the node leaves it to the operator to remove them.
+// last copies of their groups, so the node leaves them to the operator.
 func checkStores(s persistence.Storage, disk *diskIdentity) error {
 	names, err := s.GroupNames()
 	if err != nil {
@@ -184,10 +184,11 @@ func damagedIdentity(s FileReader, err error) error {
 		"%s. Otherwise restore the file", identityFile, err, startOver(s))
 }
 
-// startOver is the advice to a node that cannot use its data.
+// startOver is the advice to a node that cannot use its data. It must not say to remove them:
+// stores that were set aside are in the same directory.
 func startOver(s FileReader) string {
-	return "if every group of this node has other members that are healthy, remove all that is in " +
-		DataPath(s) + ": the node will rejoin and fetch snapshots"
+	return "if every group of this node has other members that are healthy, move " +
+		DataPath(s) + " aside: the node will rejoin and fetch snapshots"
 }
 
 // DataPath names the data directory in advice.

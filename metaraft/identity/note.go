@@ -61,9 +61,9 @@ func (n Note) Explain(s persistence.Storage) error {
 	case Lost:
 		return fmt.Errorf("%s; move %s aside to rejoin", n.Reason, DataPath(s))
 	case Copy:
-		return fmt.Errorf("this node's files are a copy: %s. To make a new node, remove the "+
-			"cluster config file and %s. If the original is gone, move that directory aside: the "+
-			"node will rejoin empty. To restore a whole cluster, see Backups in docs/operations.md",
+		return fmt.Errorf("this node's files are a copy: %s. If the original is gone, move %s "+
+			"aside: the node will rejoin empty. To make a new node, also remove the cluster config "+
+			"file. To restore a whole cluster, see Backups in docs/operations.md",
 			n.Reason, DataPath(s))
 	}
 	return fmt.Errorf("this node was stopped because its copy of group %s differs "+

@@ -36,7 +36,7 @@ var errForgetSuccessor = process.ReplyError("ERR the master of the node to be fo
 // errForgetOnlyStaying refuses FORGET of the only node that is not leaving.
 var errForgetOnlyStaying = process.ReplyError("ERR all other nodes are leaving the cluster, so " +
 	"that node has to stay: start it if it is down. If it is gone for good, stop the remaining " +
-	"nodes and remove their files")
+	"nodes and move their files aside")
 
 // errForgetWaits is ErrTimedOut for FORGET.
 var errForgetWaits = process.ReplyError("ERR the node is not forgotten yet, and the work goes " +

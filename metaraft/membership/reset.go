@@ -29,7 +29,7 @@ const (
 	leavePollInterval = 50 * time.Millisecond
 
 	resetWayOut = ". Start the nodes that are down. If they are gone for good, run " +
-		"redoubt-cluster recover (CLUSTER RECOVER), or stop this node and remove its files"
+		"redoubt-cluster recover (CLUSTER RECOVER), or stop this node and move its files aside"
 )
 
 // Errors of CLUSTER RESET.

@@ -273,7 +273,7 @@ func (m *Memory) begin(name string, o persistence.GroupOptions) (*memorySession,
 		return nil, persistence.ErrGroupOpen
 	}
 	if err := g.skipDamage(); err != nil {
-		return nil, &persistence.CorruptError{Path: name, Remove: "the data directory", Err: err}
+		return nil, &persistence.CorruptError{Path: name, DataDir: "the data directory", Err: err}
 	}
 	if !m.trusting {
 		g.unsynced = 0 // Dir syncs the log when it opens a group

@@ -138,7 +138,7 @@ func TestDivergedReplicaRejoins(t *testing.T) {
 		bad.Kill()
 		nodes = nodes[:2]
 		if _, err := c.start("c"); err == nil ||
-			!strings.Contains(err.Error(), "remove all that is in the data directory") {
+			!strings.Contains(err.Error(), "move the data directory aside") {
 			t.Fatalf("it was started again with its data: %v", err)
 		}
 		if err := c.set(master, "meanwhile", "value"); err != nil {

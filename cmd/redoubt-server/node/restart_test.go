@@ -85,7 +85,7 @@ func TestRolledBackMember(t *testing.T) {
 					<-n.Done()
 					n.Kill()
 					if _, err := Start(deps, config.NewLive(cfg)); err == nil ||
-						!strings.Contains(err.Error(), "remove all that is in the data directory") {
+						!strings.Contains(err.Error(), "move the data directory aside") {
 						t.Errorf("it was started again with its data: %v", err)
 					}
 					return
