@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft"
 	"github.com/redoubtdb/redoubt/metaraft/process"
-	"github.com/redoubtdb/redoubt/metaraft/topology"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -90,7 +90,7 @@ func (ms *Membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 	if !ms.Until(ctx, func() bool { return ms.topology.Map().Node(id) == nil }) {
 		return errForgetWaits
 	}
-	ms.awaitAlone(ctx, m.Node(id))
+	ms.awaitAlone(ctx, m.Node(id), ms.NodeTimeout())
 	return nil
 }
 
@@ -105,17 +105,16 @@ func (ms *Membership) awaitWitnessRemoved(ctx context.Context, id slotmap.NodeID
 	})
 }
 
-// awaitAlone waits a moment until a forgotten node that answers has begun anew, and so has another
-// key. Before that a MEET would take it for a member, and do nothing.
-func (ms *Membership) awaitAlone(ctx context.Context, node *slotmap.Node) {
+// awaitAlone waits until a forgotten node that answers has begun anew, and so has another key.
+// Before that a MEET would take it for a member, and do nothing.
+func (ms *Membership) awaitAlone(ctx context.Context, node *slotmap.Node, limit time.Duration) {
 	if node.Failed {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, ms.NodeTimeout())
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	ms.Until(ctx, func() bool {
-		them, _ := callForInfo(ctx, ms.Bus.CallMember, node.BusAddr(), topology.MethodNodeInfo)
-		return them.Node != node.ID
+		return ms.inquire(node.BusAddr(), ms.Bus.CallMember).Node != node.ID
 	})
 }
 

@@ -157,6 +157,10 @@ func (ms *Membership) endCluster(ctx context.Context) bool {
 	}
 	if ms.topology.BlockChanges(ctx) == nil {
 		if m, err := ms.topology.Commit(ctx, member, slotmap.NoChange()); err == nil && alone(m) {
+			// Nodes that have just been removed may not know it yet, and can only ask this one.
+			process.CallAll(ms.topology.ForgottenNodes(), func(n *slotmap.Node) {
+				ms.awaitAlone(ctx, n, process.CallTimeout)
+			})
 			return true
 		}
 	}

@@ -49,16 +49,18 @@ func (f *forgotten) add(n *slotmap.Node) {
 	f.nodes[n.ID] = formerNode{n, time.Now()}
 }
 
-// node is a node that has left, nil if none has that id.
-func (f *forgotten) node(id slotmap.NodeID) *slotmap.Node {
+// recent returns the nodes that have left within forgetRepeatLimit, and drops the others.
+func (f *forgotten) recent() (nodes []*slotmap.Node) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for id, d := range f.nodes {
 		if time.Since(d.at) > forgetRepeatLimit {
 			delete(f.nodes, id)
+		} else {
+			nodes = append(nodes, d.Node)
 		}
 	}
-	return f.nodes[id].Node
+	return nodes
 }
 
 // twoNodesOneGroup reports whether a cluster of two nodes has them in one group.
@@ -67,4 +69,14 @@ func twoNodesOneGroup(m *slotmap.Map) bool {
 }
 
 // ForgottenNode returns a node that has left the map a short while ago, nil if none has that id.
-func (t *Topology) ForgottenNode(id slotmap.NodeID) *slotmap.Node { return t.forgotten.node(id) }
+func (t *Topology) ForgottenNode(id slotmap.NodeID) *slotmap.Node {
+	for _, n := range t.ForgottenNodes() {
+		if n.ID == id {
+			return n
+		}
+	}
+	return nil
+}
+
+// ForgottenNodes returns all nodes that have left the map a short while ago.
+func (t *Topology) ForgottenNodes() []*slotmap.Node { return t.forgotten.recent() }

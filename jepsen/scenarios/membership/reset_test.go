@@ -429,3 +429,24 @@ func TestResetAllAtOnceAfterFlush(t *testing.T) {
 		})
 	}
 }
+
+// All nodes are reset at the same time, over links so slow that news of a removal takes longer than
+// the rest of the last node's reset. That node waits, since nobody else could tell the others.
+func TestLastNodeWaitsForTheOthers(t *testing.T) {
+	for _, hosts := range []int{2, 3} {
+		for far := range hosts {
+			simtest.Simulate(t, hosts, 1, func(t *testing.T, c *sim.Cluster) {
+				c.MoveAway(50*time.Millisecond, far)
+				var fixture sync.WaitGroup
+				for i := range hosts {
+					fixture.Go(func() {
+						if err := c.Call(i, "CLUSTER", "RESET").Err; err != nil {
+							t.Errorf("host %d of %d, with host %d far away: %v", i, hosts, far, err)
+						}
+					})
+				}
+				fixture.Wait()
+			})
+		}
+	}
+}
