@@ -234,7 +234,11 @@ func TestResetWhileTheMasterRestarts(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(10 * time.Second)
-			if r := c.Call(0, "SET", "b", "2"); r.Err != nil {
+			master := 0
+			if m := c.Node(0).Map(); m.Node(c.ID(1)) != nil && !m.Node(c.ID(1)).Leaving {
+				master = max(0, c.Master(0)) // the replica may have been elected, and refused RESET
+			}
+			if r := c.Call(master, "SET", "b", "2"); r.Err != nil {
 				t.Errorf("killed after %v: %v", after, r.Err)
 			}
 		})
