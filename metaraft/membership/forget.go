@@ -84,6 +84,8 @@ func (ms *Membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 		return errForgetSuccessor
 	case errors.Is(err, slotmap.ErrBadChange): // SetLeaving has no other reason for it
 		return errForgetOnlyStaying
+	case errors.Is(err, process.ErrChanging):
+		return ms.JoiningError()
 	case err != nil && !errors.Is(err, slotmap.ErrNoNode):
 		return process.ClientError(err)
 	}

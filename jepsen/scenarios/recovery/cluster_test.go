@@ -246,6 +246,7 @@ func TestBadRecoveriesChangeNothing(t *testing.T) {
 		mustFail(t, c.Commit(sim.Plan{Host: left[0], ID: old}), "plan")
 		mustFail(t, c.Commit(sim.Plan{Host: left[1], ID: p.ID}), string(c.ID(left[0])))
 		mustFail(t, c.Call(left[1], "CLUSTER", "BUMPEPOCH").Err, "is under way")
+		mustFail(t, c.Call(left[1], "CLUSTER", "FORGET", string(c.ID(left[0]))).Err, "is under way")
 
 		for _, h := range []int{left[0], left[2]} { // only another survivor reaches it
 			c.Net.Cut(c.Name(h), c.Name(lost[0]))
