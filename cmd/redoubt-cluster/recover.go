@@ -303,15 +303,14 @@ func (r *recovery) giveMember(ctx context.Context, v *survey, master member) err
 		r.metadata = true
 		return nil
 	case !ok:
-		return fmt.Errorf("no member is left of the group with slots %s, and no node is spare: "+
-			"start a new node, and let it MEET the cluster", slots)
+		return r.awaitSpare(ctx, slots)
 	}
 	role := "an empty master"
 	if n.master != "" {
 		role = "a replica of another master"
 	}
 	fmt.Printf("\nNo member is left of the group with slots %s.\nThe node at %s, now %s, can take "+
-		"their place. A plan follows once it has.\n", slots, n.addr, role)
+		"over. A plan follows once it has moved there.\n", slots, n.addr, role)
 	if err := r.confirm(ctx, "Move that node?"); err != nil {
 		return err
 	}
@@ -326,6 +325,28 @@ func (r *recovery) giveMember(ctx context.Context, v *survey, master member) err
 			return err
 		}
 		return fmt.Errorf("the node at %s has not moved", n.addr)
+	})
+}
+
+// awaitSpare has the operator add a node. The plan for the whole cluster has kept the group, so a
+// witness or a former member has its keys.
+func (r *recovery) awaitSpare(ctx context.Context, slots string) error {
+	fmt.Printf("\nA copy of slots %s survives, but no node is spare to serve it.\n"+
+		"Start a new node, on any machine, and let it MEET the node at %s.\n", slots, r.entry)
+	if err := r.confirm(ctx, "Has it joined?"); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.wait)
+	defer cancel()
+	return poll(ctx, func() error {
+		v, err := r.survey()
+		if err != nil {
+			return err
+		}
+		if _, ok := v.spare(); !ok {
+			return errors.New("no new node has joined")
+		}
+		return nil
 	})
 }
 
@@ -393,8 +414,8 @@ func (r *recovery) confirm(ctx context.Context, question string) error {
 	return errCancelled
 }
 
-// call runs one command, which may take long. A refusal is pending if it invites another try, or if
-// the group has elected a master since the survey.
+// call runs one command, which may take long. A refusal is pending if it invites another try, if
+// the group has elected a master since the survey, or if the node is still joining.
 func (r *recovery) call(addr string, words ...string) (resp.Value, error) {
 	c, err := r.access.dial(context.Background(), addr)
 	if err != nil {
@@ -409,7 +430,7 @@ func (r *recovery) call(addr string, words ...string) (resp.Value, error) {
 		return reply.Value, nil
 	}
 	err = fmt.Errorf("%s on %s: %w", strings.Join(words[:2], " "), addr, reply.Err)
-	for _, passes := range []string{"try again", "TRYAGAIN", "needs no recovery"} {
+	for _, passes := range []string{"try again", "TRYAGAIN", "needs no recovery", "Unknown node"} {
 		if strings.Contains(err.Error(), passes) {
 			return resp.Value{}, pending{err}
 		}

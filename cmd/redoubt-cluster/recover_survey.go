@@ -25,6 +25,12 @@ const silenceTimeout = 3 * time.Second
 // errOtherNode is returned when another node has taken a node's address.
 var errOtherNode = errors.New("another node answers at its address")
 
+// isSilent reports whether err says that nobody has answered. A TLS alert is an answer.
+func isSilent(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op != "remote error"
+}
+
 // ask runs one command that changes nothing, on the node with that id, or on any for "".
 func (r *recovery) ask(addr, id string, words ...string) (string, error) {
 	c, err := r.access.dialWithin(context.Background(), addr, silenceTimeout)
@@ -76,7 +82,7 @@ func (r *recovery) findLost() error {
 			break
 		}
 	}
-	if errors.As(err, new(*net.OpError)) {
+	if isSilent(err) {
 		return fmt.Errorf("%w: name a node that runs with --addr HOST:PORT", err)
 	}
 	if err != nil {
@@ -86,7 +92,7 @@ func (r *recovery) findLost() error {
 	for i, m := range all {
 		switch err := errs[i]; {
 		case err == nil:
-		case m.failed, errors.As(err, new(*net.OpError)), errors.Is(err, errOtherNode):
+		case m.failed, isSilent(err), errors.Is(err, errOtherNode):
 			r.lost = append(r.lost, m)
 		default:
 			return fmt.Errorf("node %s is not lost, but cannot be asked: %w", m.id, err)

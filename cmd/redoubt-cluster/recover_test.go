@@ -1,6 +1,8 @@
 package main
 
 import (
+	"crypto/tls"
+	"net"
 	"strings"
 	"testing"
 
@@ -37,6 +39,20 @@ func TestParseMembers(t *testing.T) {
 	}
 	if m := all[1]; m.port != 7001 || m.failed || !m.myself || m.master != "a1" {
 		t.Errorf("the replica is %+v", m)
+	}
+}
+
+// A node that refuses the program's certificate is not lost.
+func TestAlertIsAnAnswer(t *testing.T) {
+	near, far := net.Pipe()
+	defer near.Close()
+	go func() { _ = tls.Server(far, &tls.Config{}).Handshake() }() // it has no certificate
+	if err := tls.Client(near, &tls.Config{ServerName: "node"}).Handshake(); err == nil ||
+		isSilent(err) {
+		t.Errorf("the handshake ends with %v", err)
+	}
+	if !isSilent(&net.OpError{Op: "dial"}) {
+		t.Error("a failed dial counts as an answer")
 	}
 }
 

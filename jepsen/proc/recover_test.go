@@ -32,6 +32,7 @@ func TestRecover(t *testing.T) {
 		{"one of two", recoverOneOfTwo},
 		{"two of three", recoverTwoOfThree},
 		{"three of six", recoverThreeOfSix},
+		{"two machines of three", recoverTwoMachines},
 		{"all members of a group", recoverWithoutMembers},
 		{"empty disks", recoverEmptyDisks},
 		{"a cluster of up", recoverLocal},
@@ -89,14 +90,20 @@ func (o operator) ask(args []string, wanted ...string) *prompt {
 	if err := q.cmd.Start(); err != nil {
 		o.t.Fatal(err)
 	}
-	for !strings.HasSuffix(q.text, "Type yes:") {
+	q.await(wanted...)
+	return q
+}
+
+// await reads up to the next question.
+func (q *prompt) await(wanted ...string) {
+	q.t.Helper()
+	for asked := false; !asked; asked = strings.HasSuffix(q.text, "Type yes:") {
 		more, err := q.out.ReadString(':')
 		if q.text += more; err != nil {
-			o.t.Fatalf("redoubt-cluster %v asks nothing:\n%s", args, q.text)
+			q.t.Fatalf("redoubt-cluster %v asks nothing:\n%s", q.cmd.Args[1:], q.text)
 		}
 	}
-	contains(o.t, "the question", q.text, wanted...)
-	return q
+	contains(q.t, "the question", q.text, wanted...)
 }
 
 // answer types a line, and waits for the end.
@@ -388,16 +395,46 @@ func recoverThreeOfSix(o operator) {
 	audit(t, l)
 }
 
+// One group has only its witness left, and no node is spare. The program waits for a new one.
+func recoverTwoMachines(o operator) {
+	t, c, fresh := o.t, clusterOf(o.t, o.server, 6, 1), nodes(o.t, o.server, 1)
+	l, groups := written(t, c), trios(t, c)
+	g := groups[0]
+	awaitWitness(t, c, g)
+	gone := []int{g.master, g.replica}
+	for _, other := range groups[1:] {
+		if other.replica == g.witness {
+			gone = append(gone, other.master)
+		} else {
+			gone = append(gone, other.replica)
+		}
+	}
+	lost := lose(t, c, gone...)
+	q := o.ask(recoverAt(c, g.witness), "left for later", "REPLICATE "+lost[0])
+	_, _ = io.WriteString(q.in, "yes\n")
+	q.await("no node is spare")
+	startAgain(t, fresh, 0)
+	port := strconv.Itoa(c.Port(g.witness))
+	cli(t, fresh, at(fresh, 0, "CLUSTER", "MEET", "127.0.0.1", port), "OK")
+	q.answer("yes\nyes\nyes", true, "No slots need a backup", "The master at "+fresh.Addr(0))
+	audit(t, l)
+}
+
+func awaitWitness(t *testing.T, c *Cluster, g trio) {
+	t.Helper()
+	eventually(t, "the witness has the last writes", func() bool {
+		groups := c.Call(g.master, "CLUSTER", "GROUPS").Value.String()
+		return strings.Contains(groups, c.Addr(g.witness)+" witness vote=yes lag=0 ")
+	})
+}
+
 // A replica of another master takes the place of a group's lost members.
 func recoverWithoutMembers(o operator) {
 	t, c := o.t, clusterOf(o.t, o.server, 6, 1, "--raft-snapshot-entries", "20",
 		"--raft-trailing-entries", "5")
 	l, g := written(t, c), trios(t, c)[0]
 	backup := backUp(t, c, g.master)
-	eventually(t, "the witness has the last writes", func() bool {
-		groups := c.Call(g.master, "CLUSTER", "GROUPS").Value.String()
-		return strings.Contains(groups, c.Addr(g.witness)+" witness vote=yes lag=0 ")
-	})
+	awaitWitness(t, c, g)
 	out := o.run(true, withoutQuestions(c, g.witness, lose(t, c, g.master, g.replica)),
 		"No member is left", "Each group has a master")
 	if strings.Contains(out, "import FILE") { // unless the witness has had the whole log

@@ -344,7 +344,8 @@ func (p *planning) findCopy(ctx context.Context, g *slotmap.Group) error {
 	line := "no copy survives; the slots become unassigned, and need a backup"
 	if i := slices.IndexFunc(logs, func(l *sealedLog) bool { return l.HasKeys }); i >= 0 {
 		line = fmt.Sprintf("no member survives, but %s has a copy; it is left for later: "+
-			"make a node a replica of %s, and recover it there", logs[i].node.ID, g.Members[0])
+			"a spare node needs CLUSTER REPLICATE %s, and a plan of its own",
+			logs[i].node.ID, cmp.Or(g.Leader, g.Members[0]))
 	} else {
 		p.survey.Gone = append(p.survey.Gone, g.ID)
 	}
