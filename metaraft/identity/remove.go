@@ -67,7 +67,11 @@ func hasNothingToLose(s persistence.Storage, name string, proof Proof) bool {
 	if !isMeta && !proof.Empty {
 		return false
 	}
-	store, err := s.OpenGroup(name, persistence.GroupOptions{})
+	var o persistence.GroupOptions
+	if isMeta {
+		o.Engine = persistence.EngineBolt // or opening it warns of another engine
+	}
+	store, err := s.OpenGroup(name, o)
 	if err != nil {
 		return false
 	}
