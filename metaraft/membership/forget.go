@@ -41,7 +41,8 @@ var errForgetOnlyStaying = process.ReplyError("ERR all other nodes are leaving t
 // errForgetWaits is ErrTimedOut for FORGET.
 var errForgetWaits = process.ReplyError("ERR the node is not forgotten yet, and the work goes " +
 	"on: one of its groups copies data or has no leader, which CLUSTER GROUPS on their other " +
-	"members shows, or another member's disk is slow")
+	"members shows, or another member's disk is slow. If a majority is gone for good, run " +
+	"redoubt-cluster recover")
 
 // Forget implements CLUSTER FORGET: the node is removed from its group, then from the map, for the
 // whole cluster at once.

@@ -54,8 +54,7 @@ const (
 	errSlotNobodysF = "ERR slot %d has no owner: send CLUSTER ADDSLOTS to the node that shall " +
 		"have it"
 	errLastHolder = "ERR the node to be forgotten holds the only copy of its slots: move them " +
-		"first. If it is dead for good, give up their keys: send a new node CLUSTER REPLICATE " +
-		"with the id of the dead master, and then CLUSTER RECOVER PREPARE"
+		"first. If it is dead for good, run redoubt-cluster recover (CLUSTER RECOVER)"
 	errNotConfirmed = "ERR The change was not confirmed in time; it may still happen"
 )
 
