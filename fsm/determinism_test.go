@@ -158,7 +158,11 @@ func (l *lint) dir(dir string) {
 	}
 	var files []*ast.File
 	for _, path := range paths {
-		if strings.HasSuffix(path, "_test.go") {
+		built, err := build.Default.MatchFile(dir, filepath.Base(path))
+		if err != nil {
+			l.t.Fatal(err)
+		}
+		if !built || strings.HasSuffix(path, "_test.go") {
 			continue
 		}
 		f, err := parser.ParseFile(l.fset, path, nil, 0)

@@ -200,13 +200,14 @@ func TestScriptsKeepTheirErrors(t *testing.T) {
 func TestEveryRefusalIsKnown(t *testing.T) {
 	literal := regexp.MustCompile(
 		`"((?:TRYAGAIN|CLUSTERDOWN|LOADING|READONLY|MASTERDOWN|NOREPLICAS) [^"]+)"`)
+	lineBreak := regexp.MustCompile(`" \+\s+"`) // within a text
 	found := 0
 	check := func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
 		source, err := os.ReadFile(path)
-		for _, m := range literal.FindAllSubmatch(source, -1) {
+		for _, m := range literal.FindAllSubmatch(lineBreak.ReplaceAll(source, nil), -1) {
 			if found++; !resp.IsRefusal(m[1]) {
 				t.Errorf("%s: %q is no refusal", path, m[1])
 			}
