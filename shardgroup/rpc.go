@@ -65,6 +65,7 @@ func (g *Group) RequestTransfer(ctx context.Context, leader string) ([]byte, err
 
 // serveMember answers "yes" or "no": whether the caller, whose server id is the body, may still be
 // a member (Replica.HasLeft). A member that the map no longer lists keeps running until "no".
+// A held leader never says "no": the caller may have keys that it cannot get from its log.
 func (g *Group) serveMember(_ context.Context, from bus.Identity, body []byte) ([]byte, error) {
 	if !g.replica.IsLeader() {
 		return nil, ErrNotLeading
@@ -73,7 +74,7 @@ func (g *Group) serveMember(_ context.Context, from bus.Identity, body []byte) (
 	if slotmap.DataID(id) != from.ServerID() {
 		return nil, fmt.Errorf("%s asks for %q", from.ServerID(), id)
 	}
-	if g.replica.HasLeft(id) {
+	if g.replica.HasLeft(id) && g.Held() == 0 {
 		return []byte("no"), nil
 	}
 	return []byte("yes"), nil

@@ -256,7 +256,7 @@ type commitState string
 
 const (
 	commitsWork     commitState = "no"
-	commitsStall    commitState = "yes"      // its disk stalls
+	commitsStall    commitState = "yes"      // its disk stalls, or it is held
 	commitsResigned commitState = "resigned" // the network has lost its entries lately
 )
 
@@ -269,7 +269,7 @@ func (t *transfers) askCommits(ctx context.Context, id string) commitState {
 
 func (t *transfers) serveCommits(context.Context, bus.Identity, []byte) ([]byte, error) {
 	switch {
-	case t.replica.RecentlyStalled():
+	case t.replica.RecentlyStalled(), t.Held() != 0:
 		return []byte(commitsStall), nil
 	case t.replica.RecentlyResigned():
 		return []byte(commitsResigned), nil

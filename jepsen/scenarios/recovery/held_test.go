@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -75,4 +76,46 @@ func holdBoth(t *testing.T, c *sim.Cluster, master, replica int) {
 		t.Fatal(err)
 	}
 	supervised(t, c, "two holds", func() bool { return c.Held(replica) })
+}
+
+// holdReplica has a replica held at a write that its master has acknowledged. The replica cannot
+// store a copy of the master's state, so the hold lasts.
+func holdReplica(t *testing.T, c *sim.Cluster, master, replica int) {
+	t.Helper()
+	c.Plant("deadly", replica)
+	c.Fill(replica, "group-", "snapshot")
+	simtest.Do(t, c, master, "SET", "b", "deadly")
+	supervised(t, c, "the hold", func() bool { return c.Held(replica) })
+}
+
+// A master is forgotten while its only replica is held. It serves on until that one has its state.
+func TestHeldReplicaIsNoSuccessor(t *testing.T) {
+	simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
+		const master, replica = 0, 3
+		holdReplica(t, c, master, replica)
+		simtest.Refused(t, c, 1, "not forgotten yet", "CLUSTER", "FORGET", string(c.ID(master)))
+		simtest.Do(t, c, master, "GET", "b")
+		c.Hosts[replica].Disk.SetFault(nil)
+		simtest.Together(t, c, 1, master)
+		simtest.AwaitOnAnyHost(t, c, "b", "deadly")
+	})
+}
+
+// The master is forgotten while it is down, and returns. The held replica leads, and has the log,
+// but the key is only in the master's store.
+func TestHeldLeaderConfirmsNoRemoval(t *testing.T) {
+	simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
+		const master, replica = 0, 3
+		holdReplica(t, c, master, replica)
+		store := "group-" + string(sim.GroupOf(c, master))
+		id := simtest.KillUntilFailed(t, c, master)
+		simtest.Await(t, "FORGET", func() bool {
+			return c.Call(1, "CLUSTER", "FORGET", string(id)).Err == nil
+		})
+		simtest.Restart(t, c, master)
+		simtest.Together(t, c, 1, master)
+		if names := c.Hosts[master].Disk.SetAsideNames(); !slices.Contains(names, store) {
+			t.Errorf("%q are set aside, but not %s", names, store)
+		}
+	})
 }
