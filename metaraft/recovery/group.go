@@ -215,7 +215,8 @@ func (r *Group) hasReported(id slotmap.GroupID) bool {
 func (r *Group) Cancel(ctx context.Context, id string) error {
 	m, err := r.change(ctx, slotmap.NoChange())
 	if err != nil {
-		return err
+		return fmt.Errorf("nothing is cancelled: this node has no plan for the whole cluster, and "+
+			"cannot learn whether a group has one: %w", err)
 	}
 	if g := m.GroupOf(r.dep.Topology.Self()); id == "" && g != nil && g.Recovery != nil {
 		id = g.Recovery.Plan
