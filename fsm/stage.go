@@ -37,7 +37,7 @@ type StageInfo struct {
 	Next      uint64 // number of the next piece expected
 	Handoff   uint64 // not 0: all keys are there, for the hand-over with this epoch
 	Version   uint64 // version of the map in which this group first saw the migration
-	Later     int64  // ms by which keys expire later here, since this group's time is ahead
+	Later     int64  // ms by which keys expire later here, since this group's log time is ahead
 	Slots     []slotmap.Range
 	Keys      int
 }

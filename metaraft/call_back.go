@@ -13,8 +13,8 @@ import (
 // Raft needs only the connections that the leader makes. Behind a firewall it may go on leading
 // while no other node can send it a change, not even that a group has a new master. So now and then
 // the leader has a voter call it back. If that fails it asks all voters. One that gets through is
-// enough, since it can relay (relay.go). If none does, the leader hands over to one that could be
-// elected without it.
+// enough, since it can relay (relay.go). If none does, the leader transfers leadership to one that
+// could be elected without it.
 
 const (
 	callBackInterval = 9 * time.Second
@@ -28,7 +28,7 @@ const (
 	couldLead  = "could lead" // the call has failed, but this voter connects to a majority
 )
 
-// checkCallBacks hands over if no voter can call this leader. It runs until ctx ends.
+// checkCallBacks transfers leadership if no voter can call this leader. It runs until ctx ends.
 func (c *controller) checkCallBacks(ctx context.Context) {
 	for c.wait(ctx, replica.UntilAligned(callBackInterval), nil) {
 		voters := c.m.successors()

@@ -22,7 +22,7 @@ type View struct {
 	Calm   bool                       // nodes and roles have not changed for calmTime
 
 	SlowLearners  int    // how many are not Ready since they were too slow for a vote
-	LastSuccessor string // the server to which this leader has last tried to hand over
+	LastSuccessor string // the server to which this leader has last tried to transfer leadership
 }
 
 // Health is what the leader knows of a node.
@@ -132,8 +132,8 @@ func (p *planner) planDisks() {
 }
 
 // planRemovals takes forgotten nodes out of the map that no group needs, the metadata group
-// included: a voter is demoted first, and the leader hands over and leaves the rest to its
-// successor.
+// included: a voter is demoted first, and the leader transfers leadership and leaves the rest to
+// its successor.
 func (p *planner) planRemovals() {
 	for _, n := range p.Map.Nodes() {
 		switch {

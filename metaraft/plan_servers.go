@@ -12,7 +12,7 @@ import (
 // transfer leadership if this node is leaving.
 func (p *planner) planServers() {
 	for _, try := range []func() bool{
-		p.removeUnlisted, p.addLearner, p.addVoter, p.dropVoter, p.swapVoter, p.handOver,
+		p.removeUnlisted, p.addLearner, p.addVoter, p.dropVoter, p.swapVoter, p.transfer,
 	} {
 		if try() {
 			return
@@ -206,10 +206,10 @@ func (p *planner) costInstead(voters []*slotmap.Node, n *slotmap.Node) cost {
 	return p.cost(without(all, out))
 }
 
-// handOver gives leadership to another voter if this node is being forgotten, or the map does not
+// transfer gives leadership to another voter if this node is being forgotten, or the map does not
 // have it any more, or only in another incarnation. It tries the voters in turn: one that answers
 // may still be too slow to take over, or unable to call the others.
-func (p *planner) handOver() bool {
+func (p *planner) transfer() bool {
 	if self := p.Map.ByServerID(p.Self); self != nil && !self.Leaving {
 		return false
 	}

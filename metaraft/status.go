@@ -67,8 +67,8 @@ func (m *Member) Pending() string {
 	return ""
 }
 
-// StepDown hands leadership to another voter; nil if this node does not lead or there is no other
-// voter.
+// StepDown transfers leadership to another voter; nil if this node does not lead or there is no
+// other voter.
 func (m *Member) StepDown(ctx context.Context) error {
 	if !m.IsLeader() {
 		return nil

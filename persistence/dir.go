@@ -31,7 +31,7 @@ type Dir struct {
 	log     *slog.Logger
 	lock    *os.File
 	space   spaceWatch
-	groups  atomic.Int64   // len(open), for Room, which must not wait for mu
+	groups  atomic.Int64   // len(open), for FreeSpace, which must not wait for mu
 	waiting atomic.Int32   // writes of all groups that wait for space
 	openers sync.WaitGroup // calls of OpenGroup, for which Close waits
 

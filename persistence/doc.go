@@ -11,8 +11,8 @@
 //   - A write that finds the disk full waits for space; it is no failure.
 //   - After a write has failed nothing is written any more through that
 //     GroupStore: a disk that lost a write must not be trusted with the next.
-//   - A log's torn tail after a crash is cut (GroupStore.Torn). Any other damage makes OpenGroup
-//     refuse with ErrCorrupt, which names the file and says what to do. Nothing
+//   - A log's torn tail after a crash is truncated (GroupStore.Torn). Any other damage makes
+//     OpenGroup refuse with ErrCorrupt, which names the file and says what to do. Nothing
 //     is skipped.
 //   - A snapshot is listed only when it is complete, was checked by
 //     CheckSnapshot, and its files and their directory were synced.

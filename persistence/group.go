@@ -285,7 +285,7 @@ func (g *groupFiles) openEngine(info groupInfo, o wal.Options) (raftstore.Engine
 	}
 	o.Size = cmp.Or(o.Size, space.SegmentSize())
 	switch o.LastSync, err = wal.OpenLastSync(g.path); {
-	case IsDiskFull(err): // the log must open all the same, so that it can be cut
+	case IsDiskFull(err): // the log must open all the same, so that it can be truncated
 		o.Log.Warn("damage to this log's end would not be noticed after the next crash", "error", err)
 	case err != nil:
 		return nil, err

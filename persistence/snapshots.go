@@ -341,7 +341,7 @@ type snapshotSink struct {
 	turns *turns // nil: write without pauses
 
 	expected  int64 // estimate of the dump's final size; 0: none
-	allocated int64 // the size to which keepRoom may have extended the file
+	allocated int64 // the size to which keepSpace may have extended the file
 }
 
 var _ raft.SnapshotSink = (*snapshotSink)(nil)
@@ -363,7 +363,7 @@ func (k *snapshotSink) Write(b []byte) (int, error) {
 		err = disk.PushOut(k.dump, k.out, k.meta.Size-k.out)
 		k.out = k.meta.Size
 		_ = disk.DropCached(k.dump, k.out) // a failure only costs memory
-		k.keepRoom()
+		k.keepSpace()
 	}
 	return n, err
 }

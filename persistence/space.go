@@ -12,14 +12,14 @@ import (
 const (
 	// MinReserveBytes is a reserve that even the smallest disk with a group has.
 	MinReserveBytes = 2 * disk.MinSegmentBytes
-	// UnlimitedRoom is the room of a disk without a known limit. Sizes can be added to it.
-	UnlimitedRoom int64 = 1 << 62
+	// UnlimitedSpace is the space of a disk without a known limit. Sizes can be added to it.
+	UnlimitedSpace int64 = 1 << 62
 )
 
 // SpaceReporter is implemented by a Storage that may run out of space.
 type SpaceReporter interface {
-	// Room returns the free bytes minus the reserve. The disk is full if that is below zero.
-	Room() int64
+	// FreeSpace returns the free bytes minus the reserve. The disk is full if that is below zero.
+	FreeSpace() int64
 }
 
 var _ SpaceReporter = (*Dir)(nil)
@@ -53,25 +53,27 @@ func refusesFiles(dir string) bool {
 	return IsDiskFull(os.WriteFile(probe, nil, disk.FileMode))
 }
 
-// Room implements SpaceReporter. It returns UnlimitedRoom if the free space cannot be determined.
-// The disk is also full while a write waits for space: a long append waits without taking any.
-func (d *Dir) Room() int64 {
+// FreeSpace implements SpaceReporter. It returns UnlimitedSpace if the free space cannot be
+// determined. The disk is also full while a write waits for space: a long append waits without
+// taking any.
+func (d *Dir) FreeSpace() int64 {
 	s, err := d.space.look(d.data)
 	if err != nil {
-		return UnlimitedRoom
+		return UnlimitedSpace
 	}
-	room := s.Free - s.Reserve(int(d.groups.Load()))
+	free := s.Free - s.Reserve(int(d.groups.Load()))
 	if d.waiting.Load() > 0 {
-		return min(room, -1)
+		return min(free, -1)
 	}
-	return room
+	return free
 }
 
-// A log may grow faster than a snapshot is written. If it took the snapshot's room, no later one
-// would fit either, and the log could never be cut. So when space gets short, a snapshot allocates
-// what it still needs. Writes of clients are then refused until it is stored, and not for good.
+// A log may grow faster than a snapshot is written. If it took the snapshot's space, no later one
+// would fit either, and the log could never be truncated. So when space gets short, a snapshot
+// allocates what it still needs. Writes of clients are then refused until it is stored, and not for
+// good.
 
-// SizedSink is a sink that can keep the room for its snapshot.
+// SizedSink is a sink that can keep the space for its snapshot.
 type SizedSink interface {
 	// Expect gives an estimate of the snapshot's size, before the first Write.
 	Expect(bytes int64)
@@ -85,20 +87,20 @@ const shortFactor = 4
 // Expect implements SizedSink.
 func (k *snapshotSink) Expect(bytes int64) {
 	k.expected = bytes
-	k.keepRoom()
+	k.keepSpace()
 }
 
-// keepRoom allocates the rest of the dump if space is short, as far as that leaves the log a
+// keepSpace allocates the rest of the dump if space is short, as far as that leaves the log a
 // reserve. If that fails the snapshot may fit all the same. finish cuts off what was not needed.
-func (k *snapshotSink) keepRoom() {
+func (k *snapshotSink) keepSpace() {
 	end := max(k.meta.Size, k.allocated)
 	rest := k.expected - end
 	if rest <= 0 {
 		return
 	}
 	s, err := disk.SpaceOf(k.path)
-	if room := s.Free - s.Reserve(1); err == nil && 0 < room && room < shortFactor*rest {
-		k.allocated = end + min(rest, room)
+	if free := s.Free - s.Reserve(1); err == nil && 0 < free && free < shortFactor*rest {
+		k.allocated = end + min(rest, free)
 		_ = disk.Allocate(k.dump, end, k.allocated-end)
 	}
 }

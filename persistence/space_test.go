@@ -18,14 +18,14 @@ import (
 	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
-// Room is asked for every entry that is made: it must not wait for a group that is being
+// FreeSpace is asked for every entry that is made: it must not wait for a group that is being
 // opened, whose log may be long.
 func TestFullDoesNotWait(t *testing.T) {
 	d := openTestDir(t, t.TempDir())
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	asked := make(chan bool, 1)
-	go func() { asked <- d.Room() < 0 }()
+	go func() { asked <- d.FreeSpace() < 0 }()
 	select {
 	case <-asked:
 	case <-time.After(10 * time.Second):
@@ -87,7 +87,7 @@ func TestFullDiskIsWaitedFor(t *testing.T) {
 	for _, engine := range []string{EngineWAL, EngineBolt} {
 		t.Run(engine, func(t *testing.T) {
 			d, g, last, outcome := fullGroup(t, engine)
-			if d.Room() >= 0 {
+			if d.FreeSpace() >= 0 {
 				t.Error("a disk without space does not count as full")
 			}
 			check(t, os.Remove(filepath.Join(filepath.Dir(d.Path()), "ballast")))
@@ -119,11 +119,11 @@ func TestBoltGivesSpaceBack(t *testing.T) {
 			d := openTestDir(t, smallDisk(t, 12))
 			g, err := d.OpenGroup("g", GroupOptions{Engine: EngineBolt})
 			check(t, err)
-			const first, last = 50, 90 // there is no room for a copy of these
+			const first, last = 50, 90 // there is no free space for a copy of these
 			for i := uint64(1); i <= last; i++ {
 				check(t, g.Log.StoreLog(largeEntry(i)))
 			}
-			eventually(t, "the disk is full", func() bool { return d.Room() < 0 })
+			eventually(t, "the disk is full", func() bool { return d.FreeSpace() < 0 })
 			addSnapshot(t, g.Snapshots, first, 1, "keys")
 			reopen := func() { // which verifies every entry
 				check(t, g.Close())
@@ -250,7 +250,7 @@ func TestSnapshotOnAFullDisk(t *testing.T) {
 	addSnapshot(t, g.Snapshots, 5, 1, "a smaller one")
 }
 
-// Other files take all the room beside the reserve while a snapshot is written. It fits all the
+// Other files take all the space beside the reserve while a snapshot is written. It fits all the
 // same, and keeps no more than it needs.
 func TestSnapshotKeepsItsRoom(t *testing.T) {
 	const size = 6 << 20
@@ -276,7 +276,7 @@ func TestSnapshotKeepsItsRoom(t *testing.T) {
 	}
 }
 
-// On a disk without a free page, the older snapshot makes room for a new one at once.
+// On a disk without a free page, the older snapshot makes space for a new one at once.
 func TestOlderSnapshotMakesRoom(t *testing.T) {
 	work := smallDisk(t, 12)
 	g, err := openTestDir(t, work).OpenGroup("g", GroupOptions{})
@@ -361,7 +361,7 @@ func TestOpenOnAFullDisk(t *testing.T) {
 		_, err = ballast.Write(make([]byte, 64<<10))
 	}
 	check(t, ballast.Close())
-	check(t, os.Truncate(filepath.Join(work, "small"), 1<<19)) // room for all but a segment
+	check(t, os.Truncate(filepath.Join(work, "small"), 1<<19)) // space for all but a segment
 	_, err = d.OpenGroup("g", GroupOptions{})
 	if !errors.Is(err, syscall.ENOSPC) || errors.Is(err, ErrCorrupt) {
 		t.Fatalf("opened, or refused with %v", err)
@@ -374,7 +374,8 @@ func TestOpenOnAFullDisk(t *testing.T) {
 }
 
 // The process ends after it has stored a leader's snapshot. The next one has to empty the log, and
-// finds no room for a new segment. That is no failure of the disk, for which the node would end.
+// finds no free space for a new segment. That is no failure of the disk, for which the node would
+// end.
 func TestLogIsEmptiedOnAFullDisk(t *testing.T) {
 	work := smallDisk(t, 4)
 	d := openTestDir(t, work)
@@ -398,8 +399,8 @@ func TestLogIsEmptiedOnAFullDisk(t *testing.T) {
 	checkLog(t, g.Log, 10, 11)
 }
 
-// The process ends while a snapshot is being written, which has left no room for a log's next
-// segment. The next process frees that room, whichever group it opens first.
+// The process ends while a snapshot is being written, which has left no free space for a log's next
+// segment. The next process frees that space, whichever group it opens first.
 func TestUnfinishedSnapshotFillsADisk(t *testing.T) {
 	for _, waiting := range []string{"g", "other"} {
 		t.Run(waiting, func(t *testing.T) {
@@ -434,7 +435,7 @@ func TestUnfinishedSnapshotFillsADisk(t *testing.T) {
 // eventuallyRoom waits until the directory has noticed that there is space.
 func eventuallyRoom(t *testing.T, d *Dir) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); d.Room() < 0; time.Sleep(disk.SpaceAge) {
+	for end := time.Now().Add(10 * time.Second); d.FreeSpace() < 0; time.Sleep(disk.SpaceAge) {
 		if time.Now().After(end) {
 			t.Fatal("a disk with space counts as full")
 		}
@@ -501,7 +502,7 @@ func TestDiskWithoutInodesIsFull(t *testing.T) {
 	for i := 0; err == nil; i++ {
 		err = os.WriteFile(filepath.Join(work, fmt.Sprint(i)), nil, 0o600)
 	}
-	eventually(t, "the disk counts as full", func() bool { return d.Room() < 0 })
+	eventually(t, "the disk counts as full", func() bool { return d.FreeSpace() < 0 })
 	check(t, os.Remove(filepath.Join(work, "0")))
 	eventuallyRoom(t, d)
 }
@@ -517,7 +518,7 @@ func TestDiskIsFullWhileALongAppendWaits(t *testing.T) {
 	if !waits(t, d, outcome) {
 		t.Fatal("the append does not wait")
 	}
-	if room := d.Room(); room >= 0 {
+	if room := d.FreeSpace(); room >= 0 {
 		t.Errorf("the disk has room for %d bytes", room)
 	}
 	check(t, g.Close())

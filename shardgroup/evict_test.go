@@ -9,7 +9,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 )
 
-// The duty and the commit loop may want to evict at the same time.
+// The leader loop and the commit loop may want to evict at the same time.
 func TestExcessIsEvictedOnce(t *testing.T) {
 	const keys, callers = 20, 8
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {

@@ -34,17 +34,17 @@ type Topology interface {
 
 // Deps is what a Group is made of.
 type Deps struct {
-	Store    *persistence.GroupStore // owned by the Group from Open on
-	Bus      *bus.Bus
-	Topology Topology
-	Table    *command.Table
-	Stats    *fsm.Stats  // nil: none are collected
-	Events   *fsm.Events // receives what happens to keys; may be nil
-	Logger   *slog.Logger
-	Room     func() int64       // see persistence.SpaceReporter
-	Fail     func(error)        // called when the group can no longer be trusted: the node must stop
-	Applying func(entry []byte) // for tests: called before each entry is applied; may be nil
-	Probe    migrate.Probe      // for tests; may be nil
+	Store     *persistence.GroupStore // owned by the Group from Open on
+	Bus       *bus.Bus
+	Topology  Topology
+	Table     *command.Table
+	Stats     *fsm.Stats  // nil: none are collected
+	Events    *fsm.Events // receives what happens to keys; may be nil
+	Logger    *slog.Logger
+	FreeSpace func() int64       // see persistence.SpaceReporter
+	Fail      func(error)        // called when the group can no longer be trusted: the node must stop
+	Applying  func(entry []byte) // for tests: called before each entry is applied; may be nil
+	Probe     migrate.Probe      // for tests; may be nil
 
 	LeaseClock func() time.Time // see replica.Deps
 
@@ -129,7 +129,7 @@ func Open(d Deps, o Options) (*Group, error) {
 	if o.Witness {
 		rd.FSM, rd.Retain = g.witness.state, g.witness.state.retain
 	} else {
-		rd.FSM, rd.MakeRoom = g.member, g.space.makeSpace
+		rd.FSM, rd.MakeSpace = g.member, g.space.makeSpace
 		rd.ForWitness = g.truncation.markerForWitness
 	}
 	g.replica, err = replica.Start(rd, replica.Options{
@@ -172,7 +172,7 @@ func newGroup(d Deps, o Options, seed [32]byte) *Group {
 		countLong = func(int) {}
 	}
 	g.timekeeper = &timekeeper{base: b, clock: g.clock}
-	g.space = &diskSpace{base: b, free: d.Room, store: d.Store}
+	g.space = &diskSpace{base: b, free: d.FreeSpace, store: d.Store}
 	g.copies = &copies{base: b}
 	g.truncation = &truncation{base: b, syncLog: d.Store.SyncLog}
 	g.syncs = &syncs{base: b, syncLog: d.Store.SyncLog}

@@ -20,7 +20,7 @@ import (
 // waits of lost clients (waits.go), makes the gates follow the map (gates.go), moves slots (package
 // migrate), evicts keys (evict.go), changes the members (members.go), reports itself to the
 // metadata group, looks at the disks (space.go) and compares states (comparing.go). A witness that
-// is elected hands over instead (witness_role.go).
+// is elected transfers leadership instead (witness_role.go).
 
 const (
 	// loopInterval is about how often the leader loop runs a round if no event wakes it.
@@ -132,15 +132,15 @@ type leaderTerm struct {
 
 	stalled bool // see watchStall
 
-	// when the disk became full, or a hand-over was last tried for that reason; zero: not full
-	fullSince   time.Time
-	handingOver busy      // apart from config, which may be busy for as long as a copy takes
-	lastDetour  time.Time // see detour
-	noSuccessor sync.Once // logs that no member can take over from a full disk
-	comparing   busy      // compareStates is at work
-	compared    time.Time // when the latest comparison began
-	idlePace    idlePace
-	endingWaits busy // endLostWaits is at work
+	// when the disk became full, or a transfer was last tried for that reason; zero: not full
+	fullSince    time.Time
+	transferring busy      // apart from config, which may be busy for as long as a copy takes
+	lastDetour   time.Time // see detour
+	noSuccessor  sync.Once // logs that no member can take over from a full disk
+	comparing    busy      // compareStates is at work
+	compared     time.Time // when the latest comparison began
+	idlePace     idlePace
+	endingWaits  busy // endLostWaits is at work
 }
 
 // busy admits one worker at a time.
@@ -267,7 +267,7 @@ func (r *leaderTerm) proposeExtraTicks(ctx context.Context, safe uint64, ticked 
 }
 
 // report tells the metadata group who leads, until the map says so. A leader that is no member any
-// more, and has yet to hand over, does it once, to learn how new its map is.
+// more, and has yet to transfer leadership, does it once, to learn how new its map is.
 func (r *leaderTerm) report(ctx context.Context, m *slotmap.Map) {
 	group := m.Group(r.g.opt.ID)
 	if group == nil || r.known(group) ||

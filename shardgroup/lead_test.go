@@ -135,8 +135,8 @@ func TestKeysThatExpireTogetherGetNoExtraTicks(t *testing.T) {
 	})
 }
 
-// The metadata group never takes the change that one duty asks for. A new leader reports itself all
-// the same.
+// The metadata group never takes the change that one step of the leader loop asks for. A new leader
+// reports itself all the same.
 func TestFailingChangeHoldsUpNoOtherDuty(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		g.hangs.Store(new(slotmap.KindBeginHandoff))

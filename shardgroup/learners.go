@@ -32,7 +32,7 @@ import (
 //  3. The map knows of no fault of its node, and its last sign of life is recent. It may be new and
 //     far away, or have just been started, or the link to it may be cut for a moment.
 //  4. The map knows of no fault of its node, and it says that it gets ready, or is being asked.
-//     It may receive the snapshot of a former leader, which goes on after a hand-over.
+//     It may receive the snapshot of a former leader, which goes on after a transfer.
 
 const (
 	// askAgain is how long a learner's answer counts.

@@ -41,10 +41,10 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	if r.askWitness(ctx, m, c, peers) && w.Witness == "" && w.OtherHost {
 		w.Placed = false // the map is about to name one
 	}
-	r.startHandOver(ctx, w, w.StepIfMoved(m, g.opt.ServerID, c, peers))
+	r.startTransfer(ctx, w, w.StepIfMoved(m, g.opt.ServerID, c, peers))
 	s := plan.Next(g.opt.ServerID, c, w, peers)
 	if s.Kind == plan.Transfer {
-		r.startHandOver(ctx, w, s)
+		r.startTransfer(ctx, w, s)
 		return
 	}
 	if s.Kind == plan.None || !r.upToDate(m) {
@@ -65,14 +65,14 @@ func (r *leaderTerm) members(ctx context.Context, m *slotmap.Map) {
 	})
 }
 
-// startHandOver has a leader that must go hand over in the background, unless s is no step.
-func (r *leaderTerm) startHandOver(ctx context.Context, w plan.Wanted, s plan.Step) {
-	if s.Kind == plan.None || !r.handingOver.start() {
+// startTransfer begins the transfer of a leader that must go, unless s is no step.
+func (r *leaderTerm) startTransfer(ctx context.Context, w plan.Wanted, s plan.Step) {
+	if s.Kind == plan.None || !r.transferring.start() {
 		return
 	}
 	g := r.g
 	r.wg.Go(func() {
-		defer r.handingOver.finish()
+		defer r.transferring.finish()
 		switch self := g.opt.ServerID; {
 		case s.Kind == plan.Detour:
 			r.detour(ctx)
@@ -183,7 +183,8 @@ func (g *Group) takeStep(ctx context.Context, s plan.Step) error {
 	}
 }
 
-// detour hands over to a voter that serves no client either. The caller has started r.handingOver.
+// detour transfers leadership to a voter that serves no client either. The caller has started
+// r.transferring.
 func (r *leaderTerm) detour(ctx context.Context) {
 	g, began := r.g, time.Now()
 	if began.Sub(r.lastDetour) < g.opt.NodeTimeout {

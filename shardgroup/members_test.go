@@ -50,7 +50,7 @@ func TestOldMapTakesNobodyOut(t *testing.T) {
 			slotmap.Group{ID: "of e"}, nil, 0, 0))
 		g.topology = mustApply(t, m, slotmap.MoveNode(moves.node, "of e"))
 		g.mu.Unlock()
-		time.Sleep(5 * time.Second) // virtual: the leader does its duties many times by the old map
+		time.Sleep(5 * time.Second) // virtual: the leader loop runs many times by the old map
 		if c := heir.replica.Configuration(); c.Voters() != 4 {
 			t.Errorf("it has taken somebody out: %+v", c.Servers)
 		}
@@ -99,7 +99,7 @@ func (g *trio) staysFormer(moves slotmap.NodeID) {
 	g.topology = m
 	g.mu.Unlock()
 	g.cutOff.Store(false)
-	time.Sleep(5 * time.Second) // virtual: the leader does its duties many times by the old map
+	time.Sleep(5 * time.Second) // virtual: the leader loop runs many times by the old map
 	if g.leader().replica.Configuration().Voters() != 3 {
 		t.Fatal("it has no vote any more: the test shows nothing")
 	}

@@ -145,7 +145,7 @@ func (o *ownership) change(c slotmap.Change) {
 	o.maps = append(o.maps, next)
 }
 
-// lead lets some leader of a group, with the map that it knows, do its duty.
+// lead lets some leader of a group, with the map that it knows, run its loop once.
 func (o *ownership) lead(g *groupLog) {
 	known := o.known()
 	plan := o.plan(known, g)

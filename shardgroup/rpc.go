@@ -50,7 +50,7 @@ func (g *Group) unhandle() {
 	}
 }
 
-// serveTransfer hands leadership to the node that asks.
+// serveTransfer passes leadership to the node that asks.
 func (g *Group) serveTransfer(ctx context.Context, from bus.Identity, _ []byte) ([]byte, error) {
 	if !g.replica.IsLeader() {
 		return nil, ErrNotLeading
@@ -58,7 +58,8 @@ func (g *Group) serveTransfer(ctx context.Context, from bus.Identity, _ []byte) 
 	return nil, g.Transfer(ctx, slotmap.NodeID(from.Node))
 }
 
-// RequestTransfer asks the group's leader, of the given server id, to hand over to this node.
+// RequestTransfer asks the group's leader, of the given server id, to transfer leadership to this
+// node.
 func (g *Group) RequestTransfer(ctx context.Context, leader string) ([]byte, error) {
 	return g.call(ctx, leader, "transfer", nil)
 }

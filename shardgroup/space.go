@@ -19,8 +19,8 @@ import (
 // it the member (see persistence). Clients must not be able to bring a majority to that point. So a
 // leader refuses their writes while its own disk, or those of too many voters, have nothing left
 // but the reserve, and lets everything else go on: reads, expiry, elections, membership. A leader
-// whose disk is full for a while hands over to a member whose disk is not, if the others can elect
-// that one by themselves. Witnesses are moved by the metadata leader, which goes by
+// whose disk is full for a while transfers leadership to a member whose disk is not, if the others
+// can elect that one by themselves. Witnesses are moved by the metadata leader, which goes by
 // slotmap.Node.DiskFull. Once any member is full, silent ones count as full too.
 //
 // Without writes no snapshot is ever due, so a disk that the group's own files have filled would
@@ -63,7 +63,7 @@ const (
 // diskSpace is what a member knows and does about full disks.
 type diskSpace struct {
 	*base
-	free    func() int64 // see Deps.Room
+	free    func() int64 // see Deps.FreeSpace
 	store   *persistence.GroupStore
 	witness *witness // nil on a data member
 
@@ -438,8 +438,8 @@ func (d *diskSpace) serveFull(_ context.Context, from bus.Identity, body []byte)
 	return nil, nil
 }
 
-// transferIfFull hands over to a member whose disk has free space. It first waits until this
-// leader's disk has been full for fullMemory: by then every other member with a full disk has
+// transferIfFull transfers leadership to a member whose disk has free space. It first waits until
+// this leader's disk has been full for fullMemory: by then every other member with a full disk has
 // reported it.
 func (r *leaderTerm) transferIfFull(ctx context.Context, data []string) {
 	g, now := r.g, time.Now()
@@ -450,12 +450,12 @@ func (r *leaderTerm) transferIfFull(ctx context.Context, data []string) {
 	if r.fullSince.IsZero() {
 		r.fullSince = now
 	}
-	if now.Sub(r.fullSince) < fullMemory || !r.handingOver.start() {
+	if now.Sub(r.fullSince) < fullMemory || !r.transferring.start() {
 		return
 	}
 	r.fullSince = now // wait as long again before the next attempt
 	r.wg.Go(func() {
-		defer r.handingOver.finish()
+		defer r.transferring.finish()
 		if err := g.transfers.transfer(ctx, causeFull, data); errors.Is(err, errNoSuccessor) {
 			r.noSuccessor.Do(func() { g.log.Warn("the disk is full: no other member can take over") })
 		}

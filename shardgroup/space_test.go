@@ -330,7 +330,7 @@ func (s *testMember) usedBytes() int {
 func (g *trio) limitDisk(of *testMember, room int) {
 	left := func(s *testMember) int64 {
 		if s != of {
-			return persistence.UnlimitedRoom
+			return persistence.UnlimitedSpace
 		}
 		return int64(room - s.usedBytes())
 	}
@@ -835,7 +835,7 @@ func TestForgetDoesNotWaitForAWitnessWithoutRoom(t *testing.T) {
 			if s.node == "w" {
 				return size / 2
 			}
-			return persistence.UnlimitedRoom
+			return persistence.UnlimitedSpace
 		}
 		g.room.Store(&left)
 		w := g.placeWitness("w", slotmap.SetLeaving("c"))

@@ -100,14 +100,14 @@ type successor struct {
 	due     uint64 // the entry that it must have before writes stop for it
 }
 
-// transfers hands over a member's leadership.
+// transfers passes on a member's leadership.
 type transfers struct {
 	*base
 	mayWinWithSpace func(id string) bool // see diskSpace
 	requests        chan transferRequest // to the leader loop
 }
 
-// Transfer hands leadership to the most advanced of the given nodes. Without any it chooses among
+// Transfer passes leadership to the most advanced of the given nodes. Without any it chooses among
 // all data members, and this node is taken to be about to stop. It waits for a member that is still
 // catching up, or applying what it has, until ctx ends: a leader answers no client before it has
 // applied everything.
@@ -124,7 +124,7 @@ func (g *Group) Transfer(ctx context.Context, nodes ...slotmap.NodeID) error {
 	}))
 }
 
-// transfer hands leadership to one of the candidates, the best first. It returns the error of the
+// transfer passes leadership to one of the candidates, the best first. It returns the error of the
 // last attempt, or errNoSuccessor.
 func (t *transfers) transfer(ctx context.Context, why cause, ids []string) error {
 	err, waits := errNoSuccessor, why == causeAsked

@@ -33,7 +33,7 @@ type trio struct {
 	table   *command.Table
 	log     lockedBuffer
 	members []*testMember
-	room    atomic.Pointer[func(s *testMember) int64] // nil: disks have room
+	room    atomic.Pointer[func(s *testMember) int64] // nil: disks have free space
 
 	applying atomic.Pointer[func(s *testMember)] // nil, or called before each entry
 	reads    atomic.Uint32                       // a ReadConsistency; 0 is ReadQuorum, as in a node
@@ -227,11 +227,11 @@ func (g *trio) openMember(s *testMember, witness, founds bool) {
 	s.Group, err = Open(Deps{
 		Store: store, Bus: s.bus, Topology: g, Table: g.table, Fail: fail, Memory: g.memory.Load,
 		Logger: slog.New(slog.NewTextHandler(&g.log, nil)).With("node", name),
-		Room: func() int64 {
+		FreeSpace: func() int64 {
 			if room := g.room.Load(); room != nil {
 				return (*room)(s)
 			}
-			return persistence.UnlimitedRoom
+			return persistence.UnlimitedSpace
 		},
 		Applying: func([]byte) {
 			if applying := g.applying.Load(); applying != nil {

@@ -72,7 +72,7 @@ func TestWaitOfUnknownOutcomeEnds(t *testing.T) {
 	})
 }
 
-// A leader does its duties however often clients begin to wait, as the workers of a busy queue do.
+// The leader loop runs however often clients begin to wait, as the workers of a busy queue do.
 func TestDutiesWhileClientsBeginToWait(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l, leaves := g.leader(), g.followers()[0]
@@ -87,7 +87,7 @@ func TestDutiesWhileClientsBeginToWait(t *testing.T) {
 			if _, err := g.doOn(l, "RPUSH jobs a"); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(minTick / 2) // waits begin more often than duties can be due
+			time.Sleep(minTick / 2) // waits begin more often than its rounds are due
 			if l.replica.HasLeft(leaves.opt.ServerID) {
 				return
 			}

@@ -184,7 +184,7 @@ func CheckWitnessSnapshot(r io.Reader) error {
 // truncates its log meanwhile, so that the snapshot is out of date when it is sent.
 
 const (
-	// freeSpaceMethod asks a member for Deps.Room. The answer has eight bytes.
+	// freeSpaceMethod asks a member for Deps.FreeSpace. The answer has eight bytes.
 	freeSpaceMethod = "room"
 	// confirmTimeout is how long data members have to confirm that a snapshot's entries are on disk.
 	confirmTimeout = 100 * time.Millisecond

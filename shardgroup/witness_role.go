@@ -27,9 +27,9 @@ type witnessRole struct {
 }
 
 // leadAsWitness is a witness's term: it holds no data, so it does nothing but bring a data member
-// up to date and hand leadership to it. A member that has left the group in the map, but not yet in
-// Raft's configuration, qualifies too: no other may have the data. But it would serve nobody, so
-// the others have a node time-out to catch up first.
+// up to date and transfer leadership to it. A member that has left the group in the map, but not
+// yet in Raft's configuration, qualifies too: no other may have the data. But it would serve
+// nobody, so the others have a node time-out to catch up first.
 //
 // It passes over a member that replays its log, unless it can commit nothing: that member may be
 // waiting for a commit index. That happens if the majority needs a second witness, which lacks a

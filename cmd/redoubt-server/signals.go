@@ -11,8 +11,9 @@ import (
 // signals are SIGTERM and SIGINT, which mean something else at each stage of a process's life.
 //
 // During start-up, which may take long, a signal ends the process at once, as a crash would: it has
-// not served any client yet. Later the first signal makes it hand over leadership and stop, and the
-// second makes it stop without handing over. The third gets the default action, which kills it.
+// not served any client yet. Later the first signal makes it transfer leadership and stop, and the
+// second makes it stop without a transfer of leadership. The third gets the default action, which
+// kills it.
 type signals struct {
 	log    *slog.Logger
 	in     chan os.Signal

@@ -72,7 +72,7 @@ type Host struct {
 
 	stoppedAt atomic.Pointer[time.Time] // see StopClocks; nil: they run
 	Full      atomic.Bool               // its disk has nothing but the reserve
-	Short     atomic.Bool               // its disk has shortRoom beside the reserve
+	Short     atomic.Bool               // its disk has shortSpace beside the reserve
 	// an operator takes it for lost: its disk has no copy that counts
 	Lost atomic.Bool
 	died atomic.Int64 // how often its process has died
@@ -116,15 +116,15 @@ type storage struct {
 	cluster *Cluster
 }
 
-// Room implements persistence.SpaceReporter.
-func (s storage) Room() int64 {
+// FreeSpace implements persistence.SpaceReporter.
+func (s storage) FreeSpace() int64 {
 	if s.host.Full.Load() {
-		return -persistence.UnlimitedRoom
+		return -persistence.UnlimitedSpace
 	}
 	if s.host.Short.Load() {
-		return shortRoom
+		return shortSpace
 	}
-	return persistence.UnlimitedRoom
+	return persistence.UnlimitedSpace
 }
 
 // New makes a cluster of n hosts; none runs. Log lines of all nodes go to w. The

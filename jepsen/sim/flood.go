@@ -17,8 +17,8 @@ const (
 	bulkPause    = 40 * time.Millisecond
 )
 
-// shortRoom is enough for writes, and too little for a snapshot with all large values.
-const shortRoom = bulkKeys * bulkBytes / 2
+// shortSpace is enough for writes, and too little for a snapshot with all large values.
+const shortSpace = bulkKeys * bulkBytes / 2
 
 // Flood adds clients that count up, for a time, in the slot of a hash tag.
 func (l *Load) Flood(tag string, d time.Duration) {

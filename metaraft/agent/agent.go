@@ -520,7 +520,7 @@ func (ag *Agent) startGroup(m *slotmap.Map, s memberKey) error {
 		Store: store, Bus: ag.Bus, Topology: ag.topology, Table: ag.Table, Stats: ag.Stats,
 		Events: ag.Events, Databases: ag.Databases, Memory: ag.rules.Load,
 		Compact: ag.compactLimits, Nodes: ag.nodeLimits,
-		Logger: ag.Log, Room: ag.DiskRoom, Applying: ag.Deps.Applying, Probe: ag.Deps.Probe,
+		Logger: ag.Log, FreeSpace: ag.FreeSpace, Applying: ag.Deps.Applying, Probe: ag.Deps.Probe,
 		AwaitGC: ag.Deps.AwaitGC, CountLong: ag.Deps.CountLong, LeaseClock: ag.Deps.LeaseClock,
 		Fail: func(err error) { ag.GroupFailed(s, err) },
 	}, shardgroup.Options{

@@ -22,14 +22,16 @@ import (
 //     one. So each node dials the client port of every marked master with slots, and calls it
 //     online while that succeeds (AcceptsClients).
 //   - If that is closed too, as when bind names an address that the machine has lost, nobody is
-//     served. So a master that sees its mark has its replicas dial its client port. It hands over
-//     to a replica that cannot connect, and that could be elected without it (OwnMarkLoop).
+//     served. So a master that sees its mark has its replicas dial its client port. It transfers
+//     leadership to a replica that cannot connect, and that could be elected without it
+//     (OwnMarkLoop).
 
 const (
 	// methodShouldLead asks a replica whether it should take over.
 	methodShouldLead = "node.should-lead"
 	shouldLead       = "yes"
-	// transferPause is the time between two attempts to hand over. Each stops writes for a moment.
+	// transferPause is the time between two attempts to transfer leadership. Each stops writes for a
+	// moment.
 	transferPause = 5 * time.Second
 )
 
@@ -42,14 +44,14 @@ func (ag *Agent) OwnMarkLoop() {
 		pause = time.Second
 		m, g := ag.topology.Map(), ag.Own.Member()
 		if me := m.Node(ag.topology.Self()); me != nil && me.Failed && g != nil && g.Leading() {
-			ag.handOverIfUnreachable(m, g)
+			ag.transferIfUnreachable(m, g)
 			pause = transferPause
 		}
 	}
 }
 
-// handOverIfUnreachable hands over to the most advanced replica that says it should lead.
-func (ag *Agent) handOverIfUnreachable(m *slotmap.Map, g *shardgroup.Group) {
+// transferIfUnreachable transfers leadership to the most advanced replica that says it should lead.
+func (ag *Agent) transferIfUnreachable(m *slotmap.Map, g *shardgroup.Group) {
 	other := func(n *slotmap.Node) bool { return n.Group == g.ID() && !n.Failed }
 	successors := topology.ProbeNodes(m, other, func(n *slotmap.Node) bool {
 		ctx, cancel := context.WithTimeout(ag.Ctx, 3*ag.ContactTimeout()) // the call, and two dials

@@ -144,7 +144,7 @@ func (ag *Agent) restartDelay() time.Duration {
 }
 
 // restartMembers makes a new cluster-node-timeout take effect: Raft's time-outs are fixed when
-// a member starts, so each member is restarted, after its leadership was handed over.
+// a member starts, so each member is restarted, after its leadership was transferred.
 func (ag *Agent) restartMembers() {
 	waiting, cancel := context.WithTimeout(ag.Ctx, restartLimit)
 	defer cancel()
@@ -160,7 +160,7 @@ func (ag *Agent) restartMembers() {
 	ag.Log.Info("cluster-node-timeout has changed: restarting this node's Raft members",
 		"timeout", ag.NodeTimeout())
 	ctx, cancel := context.WithTimeout(ag.Ctx, ag.FailoverTimeout())
-	ag.HandOver(ctx)
+	ag.TransferAll(ctx)
 	cancel()
 	for _, g := range ag.Running(nil) {
 		g.AwaitMembers(waiting)

@@ -36,34 +36,34 @@ const maxRetryDelay = time.Minute
 // the start took. A start may work for long before it fills the disk, and holds mu meanwhile.
 func retryDelay(took time.Duration) time.Duration { return min(4*took, maxRetryDelay) }
 
-// How long a disk that has run full again must have room before the map says so.
+// How long a disk that has run full again must have free space before the map says so.
 const (
-	minRoomTime = time.Minute
-	maxRoomTime = time.Hour
+	minFreeTime = time.Minute
+	maxFreeTime = time.Hour
 )
 
-// spaceHistory delays the report that a full disk has room again. If a witness fills the disk,
-// there is room as soon as the witness has moved away, and it would be moved back at once. So the
-// delay doubles each time the disk runs full again.
+// spaceHistory delays the report that a full disk has free space again. If a witness fills the
+// disk, there is free space as soon as the witness has moved away, and it would be moved back at
+// once. So the delay doubles each time the disk runs full again.
 type spaceHistory struct {
 	full     bool // the latest result of countsAsFull
 	lastFull time.Time
-	roomTime time.Duration
+	freeTime time.Duration
 }
 
 // countsAsFull records whether the disk is full now, and reports whether the map should show it as
 // full.
 func (h *spaceHistory) countsAsFull(full bool, now time.Time) bool {
 	switch {
-	case now.Sub(h.lastFull) > 2*maxRoomTime:
-		h.roomTime = 0
+	case now.Sub(h.lastFull) > 2*maxFreeTime:
+		h.freeTime = 0
 	case full && !h.full:
-		h.roomTime = min(max(2*h.roomTime, minRoomTime), maxRoomTime)
+		h.freeTime = min(max(2*h.freeTime, minFreeTime), maxFreeTime)
 	}
 	if full {
 		h.lastFull = now
 	}
-	h.full = full || now.Sub(h.lastFull) < h.roomTime
+	h.full = full || now.Sub(h.lastFull) < h.freeTime
 	return h.full
 }
 
@@ -79,7 +79,7 @@ func (ag *Agent) reportDiskFull(space *spaceHistory) {
 	full := ag.lacksSpace
 	ag.mu.Unlock()
 	if space.full { // the member's last check may be from before the disk ran full
-		full = full || ag.DiskRoom() < 0
+		full = full || ag.FreeSpace() < 0
 	}
 	full = space.countsAsFull(full || own != nil && own.DiskIsFull(), time.Now())
 	if full == me.DiskFull || !ag.reporting.Start() {

@@ -11,14 +11,15 @@ import (
 
 // How a node gives up the leadership of its groups before it stops, or restarts its members.
 
-// FailoverTimeout is how long a master may take to hand over, and its successor to be elected: five
-// seconds, as in Redis, or longer if the node time-out allows for slow disks and links.
+// FailoverTimeout is how long a master may take to transfer leadership, and its successor to be
+// elected: five seconds, as in Redis, or longer if the node time-out allows for slow disks and
+// links.
 func (ag *Agent) FailoverTimeout() time.Duration { return max(5*time.Second, 3*ag.NodeTimeout()) }
 
-// HandOver transfers leadership before a stop, so that no group has to wait for an election
+// TransferAll transfers leadership before a stop, so that no group has to wait for an election
 // time-out. It returns when the successors lead: they may need this node's votes, if another member
 // has just been started or is down.
-func (ag *Agent) HandOver(ctx context.Context) {
+func (ag *Agent) TransferAll(ctx context.Context) {
 	leading := func(g *shardgroup.Group) bool {
 		return g.Replica().IsLeader() && len(g.Replica().Configuration().Servers) > 1
 	}
@@ -30,10 +31,10 @@ func (ag *Agent) HandOver(ctx context.Context) {
 		}
 		ag.awaitSuccessor(ctx, g.Replica())
 	}
-	ag.handOverMeta(ctx, ag.topology.MetaMember())
+	ag.transferMeta(ctx, ag.topology.MetaMember())
 }
 
-func (ag *Agent) handOverMeta(ctx context.Context, member *metaraft.Member) {
+func (ag *Agent) transferMeta(ctx context.Context, member *metaraft.Member) {
 	if member == nil || !member.IsLeader() || len(ag.topology.Map().Nodes()) < 2 {
 		return
 	}
@@ -45,8 +46,8 @@ func (ag *Agent) handOverMeta(ctx context.Context, member *metaraft.Member) {
 	ag.awaitSuccessor(ctx, member.Replica())
 }
 
-// awaitSuccessor waits, for a node time-out at most, until a member that has handed over knows the
-// new leader.
+// awaitSuccessor waits, for a node time-out at most, until a member that has transferred leadership
+// knows the new leader.
 func (ag *Agent) awaitSuccessor(ctx context.Context, r *replica.Replica) {
 	ag.UntilTimeout(ctx, func() bool {
 		leader, _ := r.Leader()

@@ -81,7 +81,7 @@ func (ms *Membership) Forget(ctx context.Context, id slotmap.NodeID) error {
 		if _, err := ms.ChangeForClient(ctx, slotmap.Leave(id, node.Incarnation)); err != nil {
 			return process.ClientError(err)
 		}
-	case errors.Is(err, slotmap.ErrLastHolder) && waitsToHandOver(m, node):
+	case errors.Is(err, slotmap.ErrLastHolder) && waitsToTransfer(m, node):
 		return errForgetSuccessor
 	case errors.Is(err, slotmap.ErrBadChange): // SetLeaving has no other reason for it
 		return errForgetOnlyStaying
@@ -141,8 +141,8 @@ func IsLastLiveMember(m *slotmap.Map, n *slotmap.Node) bool {
 	return g != nil && !n.Failed && !n.Leaving && hasOrGetsSlots(m, g.ID) && m.OthersFailed(g, n.ID)
 }
 
-// waitsToHandOver reports whether the master of a node's group is up, and is being forgotten.
-func waitsToHandOver(m *slotmap.Map, n *slotmap.Node) bool {
+// waitsToTransfer reports whether the master of a node's group is up, and is being forgotten.
+func waitsToTransfer(m *slotmap.Map, n *slotmap.Node) bool {
 	master := m.Node(m.Group(n.Group).Master())
 	return master != nil && master.Leaving && !master.Failed
 }

@@ -88,7 +88,7 @@ var (
 )
 
 // meetsSameID reports whether a MEET would bring two running processes with one id together: both
-// sides have it, or one is alone and the other's cluster has it. Strangers show no stamps.
+// sides have it, or one is alone and the other's cluster has it. Non-members show no stamps.
 func (ms *Membership) meetsSameID(them *nodeInfo) bool {
 	if them.isCopy(ms.topology.Self(), ms.runID) {
 		return true

@@ -109,7 +109,7 @@ func (ms *Membership) BeginMeeting(ctx context.Context, addr string) (*meeting, 
 }
 
 // checkMeet returns why this node and the other one can never meet as they are, nil if they can. If
-// the other one has to join, it will call this node as a stranger.
+// the other one has to join, it will call this node as a non-member.
 func (ms *Membership) checkMeet(addr string, them nodeInfo) error {
 	me := ms.nodeInfo()
 	switch {
@@ -127,7 +127,7 @@ func (ms *Membership) checkMeet(addr string, them nodeInfo) error {
 	if err := ms.checkOpenCluster(them); err != nil && me.mustJoin(them) {
 		return process.ReplyError("ERR " + err.Error())
 	}
-	if err := ms.AdmitStranger(callerAt(addr)); err != nil {
+	if err := ms.AdmitNonMember(callerAt(addr)); err != nil {
 		return process.ReplyError("ERR " + err.Error())
 	}
 	if err := ms.AdmitOpenCall(callerAt(addr), methodJoin); err != nil {

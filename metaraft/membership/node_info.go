@@ -22,11 +22,11 @@ const (
 	// maxPeersTold bounds the addresses in a nodeInfo, and maxNamesTold those by name.
 	maxPeersTold = 16
 	maxNamesTold = 4
-	// maxNodeInfoBytes bounds a nodeInfo before it is decoded: a stranger may have sent it.
+	// maxNodeInfoBytes bounds a nodeInfo before it is decoded: a non-member may have sent it.
 	maxNodeInfoBytes = 128 << 10
 )
 
-// nodeInfo is a node's description of itself, which strangers may ask for too.
+// nodeInfo is a node's description of itself, which non-members may ask for too.
 type nodeInfo struct {
 	Cluster        string         `json:"cluster"`
 	Node           slotmap.NodeID `json:"node"`
@@ -114,7 +114,7 @@ func (ms *Membership) askNodeInfo(ctx context.Context, addr string) (nodeInfo, e
 	return callForInfo(ctx, ms.Bus.CallAddr, addr, topology.MethodNodeInfo)
 }
 
-// serveWho tells this node's present and former identities, even to a stranger that is otherwise
+// serveWho tells this node's present and former identities, even to a non-member that is otherwise
 // refused. Only release 0.2.0 reads them, for FORGET and RESET; others call it to show a stamp.
 func (ms *Membership) serveWho(context.Context, bus.Identity, []byte) ([]byte, error) {
 	h := ms.nodeInfo()

@@ -14,9 +14,9 @@ import (
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 )
 
-// A stranger may send 64 KiB in a call. A request to join is larger if the joiner brings libraries
-// of functions, many users, or thousands of slot ranges. Then it is sent in portions, and a last
-// call refers to them by a token. The receiver buffers the portions of one joiner at a time;
+// A non-member may send 64 KiB in a call. A request to join is larger if the joiner brings
+// libraries of functions, many users, or thousands of slot ranges. Then it is sent in portions, and
+// a last call refers to them by a token. The receiver buffers the portions of one joiner at a time;
 // another joiner may displace them after CallTimeout.
 
 const (

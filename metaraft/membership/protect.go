@@ -25,12 +25,12 @@ import (
 // cluster, kept in the cluster-config-file, and given to each joining node. The key is independent
 // of passwords, so the members still trust each other when passwords are changed.
 //
-// A stranger that wants to meet or to join proves that it knows the password: masterauth, or
+// A non-member that wants to meet or to join proves that it knows the password: masterauth, or
 // requirepass if that is not set. Without any password nothing is proved, and protected mode lets
 // only this machine in. A node that joins can read and change everything. So if ACL users restrict
-// clients without a password, all strangers are refused until the nodes have a password, even those
-// on this machine (AdmitOpenCall). If client certificates restrict clients, strangers from other
-// machines are refused. Members that come back need no password: they have the key.
+// clients without a password, all non-members are refused until the nodes have a password, even
+// those on this machine (AdmitOpenCall). If client certificates restrict clients, non-members from
+// other machines are refused. Members that come back need no password: they have the key.
 //
 // A join leaves both sides with one set of users. It is refused if that would give clients without
 // a password more than they have on either node (wouldOpenCluster, checkOpenCluster), or drop a
@@ -45,12 +45,12 @@ import (
 const HintPassword = "set the same requirepass on all nodes " +
 	"(or masterauth, which counts instead where it is set)"
 
-// errProtected refuses strangers from other machines, and is what they are told.
+// errProtected refuses non-members from other machines, and is what they are told.
 var errProtected = errors.New("the node has no password and protected-mode is on, " +
 	"so it meets nodes of its own machine only: " + HintPassword)
 
-// AdmitStranger is protected mode for the cluster bus.
-func (ms *Membership) AdmitStranger(remote net.Addr) error {
+// AdmitNonMember is protected mode for the cluster bus.
+func (ms *Membership) AdmitNonMember(remote net.Addr) error {
 	if !ms.Config.Load().Network.ProtectedMode || ms.Password() != "" || isLocal(remote) {
 		return nil
 	}
@@ -71,11 +71,11 @@ func callerAt(addr string) net.Addr {
 	return busAddr(addr)
 }
 
-// errNoNodePassword refuses strangers, and is what they are told.
+// errNoNodePassword refuses non-members, and is what they are told.
 var errNoNodePassword = errors.New("it has no password for nodes, so it meets no new ones: " +
 	"set the same masterauth on all nodes")
 
-// AdmitOpenCall refuses a stranger's call if it would give access, over the bus, that the client
+// AdmitOpenCall refuses a non-member's call if it would give access, over the bus, that the client
 // port would deny.
 func (ms *Membership) AdmitOpenCall(remote net.Addr, method string) error {
 	switch frontend := ms.frontend(); {

@@ -13,8 +13,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Protected mode lets strangers of this machine in, and others only where there is a password.
-func TestAdmitStranger(t *testing.T) {
+// Protected mode lets non-members of this machine in, and others only where there is a password.
+func TestAdmitNonMember(t *testing.T) {
 	for _, c := range []struct {
 		args, remote string
 		admitted     bool
@@ -33,7 +33,7 @@ func TestAdmitStranger(t *testing.T) {
 			t.Fatal(err)
 		}
 		ms := &Membership{Process: &process.Process{Config: config.NewLive(cfg)}}
-		if err := ms.AdmitStranger(busAddr(c.remote)); (err == nil) != c.admitted {
+		if err := ms.AdmitNonMember(busAddr(c.remote)); (err == nil) != c.admitted {
 			t.Errorf("%q, from %q: %v", c.args, c.remote, err)
 		}
 	}

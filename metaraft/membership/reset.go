@@ -22,7 +22,7 @@ import (
 // is lost, although clients may write all the time.
 
 const (
-	// resetTimeout bounds the wait for the removal. Handing over and leaving take about fifty round
+	// resetTimeout bounds the wait for the removal. The transfer and leaving take about fifty round
 	// trips.
 	resetTimeout = 20 * time.Second
 	// leavePollInterval is how often a leaving node asks for the map.

@@ -172,12 +172,12 @@ func (p *Process) StaleReplicaReads() bool {
 // Syncs reports whether data groups sync their logs before they acknowledge.
 func (p *Process) Syncs() bool { return p.AppendFsync == "always" }
 
-// DiskRoom is persistence.SpaceReporter.Room, for any storage.
-func (p *Process) DiskRoom() int64 {
+// FreeSpace is persistence.SpaceReporter.FreeSpace, for any storage.
+func (p *Process) FreeSpace() int64 {
 	if t, ok := p.Deps.Storage.(persistence.SpaceReporter); ok {
-		return t.Room()
+		return t.FreeSpace()
 	}
-	return persistence.UnlimitedRoom
+	return persistence.UnlimitedSpace
 }
 
 // DialForDeadline returns the context for one call to addr. It measures the round trip by dialing,

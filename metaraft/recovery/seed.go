@@ -19,11 +19,11 @@ import (
 
 // SeedDeps is what Seeds is made of.
 type SeedDeps struct {
-	Identity *identity.Identity
-	Storage  persistence.Storage
-	Table    *command.Table
-	Engine   func() string // of new logs
-	Room     func() int64  // see persistence.SpaceReporter
+	Identity  *identity.Identity
+	Storage   persistence.Storage
+	Table     *command.Table
+	Engine    func() string // of new logs
+	FreeSpace func() int64  // see persistence.SpaceReporter
 
 	// ReadSealed seals this node's members of a group, and calls read with their stores, of all
 	// generations. It returns shardgroup.ErrNotSealed unless the plan seals the group here. g is
@@ -240,7 +240,7 @@ func (s *Seeds) remove(name string) {
 
 // checkSpace fails if the disk cannot take some bytes. A log would wait for space instead.
 func (s *Seeds) checkSpace(bytes int) error {
-	if s.dep.Room() < int64(bytes) {
+	if s.dep.FreeSpace() < int64(bytes) {
 		return fmt.Errorf("this node's disk is full: %w", syscall.ENOSPC)
 	}
 	return nil

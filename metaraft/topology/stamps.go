@@ -128,7 +128,7 @@ func (v *Addresses) StampLoop(passed bool, progress func() uint64) {
 
 // SaveStamps is Stamps.Save. If it fails the node goes on under the count that it has.
 func (v *Addresses) SaveStamps(raise bool) (saved bool) {
-	if v.DiskRoom() < 0 {
+	if v.FreeSpace() < 0 {
 		return false // the write would give up the space that is held for identity.json
 	}
 	err := v.stamps.Save(v.topology.Map(), raise)

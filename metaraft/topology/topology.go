@@ -256,8 +256,8 @@ func (t *Topology) ShowApplied(member *metaraft.Member) {
 	}
 }
 
-// errStranger refuses a peer that the map does not know, or knows under another incarnation.
-var errStranger = errors.New("node: the peer, in this incarnation, is not in the map")
+// errUnlisted refuses a peer that the map does not know, or knows under another incarnation.
+var errUnlisted = errors.New("node: the peer, in this incarnation, is not in the map")
 
 // errExcluded is returned for a peer with which a sealed node does not speak.
 var errExcluded = errors.New("node: a recovery is under way that takes the peer for lost")
@@ -274,9 +274,9 @@ func (t *Topology) Admit(from bus.Identity, ch bus.Channel) error {
 	node := t.Map().Node(slotmap.NodeID(from.Node))
 	switch {
 	case node == nil && (ch.Kind == bus.KindGroup || ch.Kind == bus.KindWitness):
-		return errStranger
+		return errUnlisted
 	case node != nil && node.Incarnation != from.Incarnation:
-		return errStranger
+		return errUnlisted
 	}
 	return nil
 }

@@ -191,7 +191,7 @@ func (l *memoryLog) GetLog(index uint64, e *raft.Log) error {
 func (l *memoryLog) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
 // StoreLogs stores entries. If it fails or is interrupted, a prefix of them may survive, as in a
-// file whose torn tail is cut.
+// file whose torn tail is truncated.
 func (l *memoryLog) StoreLogs(entries []*raft.Log) error {
 	return l.s.writePart("log", func(g *memoryGroup) error {
 		return g.store(entries, &l.s.options, l.s.options.NoSync)

@@ -387,9 +387,9 @@ func sortedNames(groups map[string]*memoryGroup) []string {
 
 // When the process or the machine dies, a write in progress may have reached the disk completely,
 // in part, or not at all. So Memory tracks such writes, and at a crash chooses at random what
-// survives. Of an append, a prefix of the entries survives (Dir cuts the torn tail when it opens
-// the log). All other writes are atomic, since Dir does them by rename. The outcome of a failed
-// write is chosen in the same way; for a write to a group, when its session ends.
+// survives. Of an append, a prefix of the entries survives (Dir truncates the torn tail when it
+// opens the log). All other writes are atomic, since Dir does them by rename. The outcome of a
+// failed write is chosen in the same way; for a write to a group, when its session ends.
 //
 // Acknowledged writes survive, with one exception: with NoSync the end of the log is only in the
 // page cache, which survives Crash but not PowerCut. The same is true of entries that a killed

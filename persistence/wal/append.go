@@ -78,13 +78,13 @@ func createSegment(path string, size int64) (*os.File, error) {
 	return f, nil
 }
 
-// listRoomBytes is left free by grow for a truncation, which has to replace the list of segments.
-const listRoomBytes = 64 << 10
+// listSpaceBytes is left free by grow for a truncation, which has to replace the list of segments.
+const listSpaceBytes = 64 << 10
 
 // grow makes a file longer, and allocates the new part if the file system can do that. If the disk
 // is too full, the file keeps its size.
 func grow(f *os.File, size, newSize int64) error {
-	err := disk.Allocate(f, size, newSize-size+listRoomBytes)
+	err := disk.Allocate(f, size, newSize-size+listSpaceBytes)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		return errors.Join(&os.PathError{Op: "allocate", Path: f.Name(), Err: err}, f.Truncate(size))
 	}

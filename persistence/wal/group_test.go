@@ -184,8 +184,9 @@ func TestValuesProveNoDamage(t *testing.T) {
 	}
 }
 
-// A member whose disk is slow is closed without waiting for Raft, perhaps while that cuts the log.
-// The end that is noted must be the one behind the cut, or the next start finds entries missing.
+// A member whose disk is slow is closed without waiting for Raft, perhaps while that truncates the
+// log. The end that is noted must be the one behind the truncation, or the next start finds entries
+// missing.
 func TestClosedWhileTheLogIsCut(t *testing.T) {
 	d := openTestDir(t, t.TempDir())
 	g, err := d.OpenGroup("g", persistence.GroupOptions{Engine: persistence.EngineWAL})

@@ -79,7 +79,7 @@ func mendTail(dir string, tail types.SegmentInfo, o Options) error {
 	if err := checkTail(tail, size, found); err != nil {
 		return disk.Damaged(path, err)
 	}
-	if err := cutTornAppend(path, b, found.end, o); err != nil {
+	if err := truncateTornAppend(path, b, found.end, o); err != nil {
 		return err
 	}
 	if err := disk.SyncPath(path); err != nil {
@@ -121,8 +121,8 @@ func readWritten(path string) (b []byte, size int64, err error) {
 	return b, size, err
 }
 
-// cutTornAppend clears what follows the last good commit, at end, unless it proves damage.
-func cutTornAppend(path string, b []byte, end int, o Options) error {
+// truncateTornAppend clears what follows the last good commit, at end, unless it proves damage.
+func truncateTornAppend(path string, b []byte, end int, o Options) error {
 	if !o.Unsynced && provesDamage(b[end:], o.Salt) {
 		return disk.Damaged(path,
 			fmt.Errorf("bytes after %d are damaged, and entries follow that were stored later", end))

@@ -45,21 +45,21 @@ func (b *Bus) pause(d time.Duration) {
 // serve makes the handshake of an incoming connection and passes it on.
 func (b *Bus) serve(conn net.Conn, place *limitedConn) {
 	self := b.deps.Self()
-	var strangerPlace *limitedConn
+	var nonMemberPlace *limitedConn
 	l, h, err := b.acceptHandshake(conn, self, func(h *preamble) error {
 		err := b.judge(h, self, conn)
 		if err == nil {
 			err = b.judgeCaller(h)
 		}
-		if err == nil && h.stranger() {
-			// Before the verdict is sent, or strangers who came earlier could be counted later, and
+		if err == nil && h.nonMember() {
+			// Before the verdict is sent, or non-members who came earlier could be counted later, and
 			// push this one out.
-			strangerPlace = b.strangerConns.add(conn)
+			nonMemberPlace = b.nonMemberConns.add(conn)
 		}
 		return err
 	})
-	if strangerPlace != nil {
-		defer b.strangerConns.remove(strangerPlace)
+	if nonMemberPlace != nil {
+		defer b.nonMemberConns.remove(nonMemberPlace)
 	}
 	if !b.handshakes.remove(place) && err == nil {
 		_ = l.Close()
@@ -76,7 +76,7 @@ func (b *Bus) serve(conn net.Conn, place *limitedConn) {
 	}
 	if h.channel.Kind == KindRPC {
 		c := newCallee(b, l, h, self)
-		c.place = strangerPlace
+		c.place = nonMemberPlace
 		c.run()
 		return
 	}
@@ -140,8 +140,8 @@ func (b *Bus) judge(h *preamble, self Identity, conn net.Conn) error {
 		return fmt.Errorf("a caller without a name: %w", ErrDenied)
 	case h.access() != accessMember && h.channel.Kind != KindRPC:
 		return ErrDenied
-	case h.stranger():
-		return b.admitStranger(conn)
+	case h.nonMember():
+		return b.admitNonMember(conn)
 	case h.from.Cluster != self.Cluster && b.deps.Succeeds != nil && b.deps.Succeeds(h.from.Cluster):
 		return ErrRecovered
 	case h.from.Cluster != self.Cluster:
@@ -158,11 +158,11 @@ func (b *Bus) judge(h *preamble, self Identity, conn net.Conn) error {
 	return b.admit(h.from, h.channel)
 }
 
-func (b *Bus) admitStranger(conn net.Conn) error {
-	if b.deps.AdmitStranger == nil {
+func (b *Bus) admitNonMember(conn net.Conn) error {
+	if b.deps.AdmitNonMember == nil {
 		return nil
 	}
-	return b.deps.AdmitStranger(conn.RemoteAddr())
+	return b.deps.AdmitNonMember(conn.RemoteAddr())
 }
 
 func (b *Bus) serves(ch Channel) bool {

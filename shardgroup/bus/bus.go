@@ -14,24 +14,24 @@ import (
 const (
 	maxLinks      = 8192 // connections
 	maxHandshakes = 512  // incoming connections in their handshake
-	maxStrangers  = 128  // connections of strangers after their handshake
-	maxOpenCalls  = 256  // handlers that run for strangers, on all of their connections
+	maxNonMembers = 128  // connections of non-members after their handshake
+	maxOpenCalls  = 256  // handlers that run for non-members, on all of their connections
 	acceptPause   = 20 * time.Millisecond
 )
 
 // Bus is one node's end of the cluster bus.
 type Bus struct {
-	deps          Deps
-	ctx           context.Context // ends when the bus closes
-	stop          context.CancelFunc
-	wg            sync.WaitGroup // every goroutine of the bus
-	handshakes    *connLimit     // incoming connections in their handshake
-	strangerConns *connLimit     // connections of strangers
-	openRuns      chan struct{}  // a token for each handler that runs for a stranger
-	pace          framePace
-	notices       *notices
-	absences      *notices // logs dials for an absent member; they recur every heartbeat
-	callers       *callers
+	deps           Deps
+	ctx            context.Context // ends when the bus closes
+	stop           context.CancelFunc
+	wg             sync.WaitGroup // every goroutine of the bus
+	handshakes     *connLimit     // incoming connections in their handshake
+	nonMemberConns *connLimit     // connections of non-members
+	openRuns       chan struct{}  // a token for each handler that runs for a non-member
+	pace           framePace
+	notices        *notices
+	absences       *notices // logs dials for an absent member; they recur every heartbeat
+	callers        *callers
 
 	mu        sync.Mutex // guards the rest; held for moments only
 	closed    bool
@@ -55,7 +55,7 @@ type access byte
 const (
 	accessMember    access = iota // has the key, named this node, and passed Admit
 	accessReturning               // has the cluster's key
-	accessStranger                // has the password
+	accessNonMember               // has the password
 )
 
 // Open starts a bus that listens on addrs. Listen adds more.
@@ -96,22 +96,22 @@ func (b *Bus) Listen(addr string) error {
 
 // newBus makes a bus that does not run yet.
 func newBus(d Deps) *Bus {
-	handshakes, strangers := maxHandshakes, maxStrangers
+	handshakes, nonMembers := maxHandshakes, maxNonMembers
 	if d.Files > 0 { // anybody can open these, and a node ends if its log gets no descriptor
-		handshakes, strangers = min(handshakes, 1+d.Files/2), min(strangers, 1+d.Files/8)
+		handshakes, nonMembers = min(handshakes, 1+d.Files/2), min(nonMembers, 1+d.Files/8)
 	}
 	b := &Bus{
-		deps:          d,
-		handshakes:    newConnLimit(handshakes),
-		strangerConns: newConnLimit(strangers),
-		openRuns:      make(chan struct{}, maxOpenCalls),
-		pace:          framePace{lock: make(chan struct{}, 1)},
-		notices:       &notices{log: d.Logger, period: time.Second},
-		absences:      &notices{log: d.Logger, period: 10 * time.Minute},
-		links:         make(map[*link]struct{}),
-		dials:         make(map[*memberDial]struct{}),
-		layers:        make(map[Channel]*Layer),
-		methods:       make(map[string]method),
+		deps:           d,
+		handshakes:     newConnLimit(handshakes),
+		nonMemberConns: newConnLimit(nonMembers),
+		openRuns:       make(chan struct{}, maxOpenCalls),
+		pace:           framePace{lock: make(chan struct{}, 1)},
+		notices:        &notices{log: d.Logger, period: time.Second},
+		absences:       &notices{log: d.Logger, period: 10 * time.Minute},
+		links:          make(map[*link]struct{}),
+		dials:          make(map[*memberDial]struct{}),
+		layers:         make(map[Channel]*Layer),
+		methods:        make(map[string]method),
 	}
 	b.ctx, b.stop = context.WithCancel(context.Background())
 	b.callers = newCallers(b)
@@ -173,11 +173,11 @@ func (b *Bus) spawn(f func()) bool {
 	return true
 }
 
-// secret returns the secret that both ends must prove: the password for strangers, otherwise the
+// secret returns the secret that both ends must prove: the password for non-members, otherwise the
 // cluster's key.
 func (b *Bus) secret(a access) string {
 	secret := b.deps.Key
-	if a == accessStranger {
+	if a == accessNonMember {
 		secret = b.deps.Password
 	}
 	if secret == nil {
@@ -196,9 +196,9 @@ func (b *Bus) admit(from Identity, ch Channel) error {
 // Handle registers the handler of a method for members of our cluster.
 func (b *Bus) Handle(name string, h Handler) { b.register(name, method{handler: h}) }
 
-// HandleOpen registers the handler of a method for members and strangers.
+// HandleOpen registers the handler of a method for members and non-members.
 func (b *Bus) HandleOpen(name string, h Handler) {
-	b.register(name, method{handler: h, access: accessStranger})
+	b.register(name, method{handler: h, access: accessNonMember})
 }
 
 // HandleReturning registers the handler of a method for members and for any other caller with the

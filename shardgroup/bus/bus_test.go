@@ -259,7 +259,7 @@ func TestUnknownChannelAndMethod(t *testing.T) {
 	})
 }
 
-// A stranger reaches open methods only, whatever its cluster, but not without
+// A non-member reaches open methods only, whatever its cluster, but not without
 // the secret.
 func TestStranger(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fleet) {

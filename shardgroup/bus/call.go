@@ -111,7 +111,7 @@ func (b *Bus) CallAddr(ctx context.Context, addr, name string, body []byte) ([]b
 	if len(body) > maxOpenBody {
 		return nil, notSent(ErrTooLarge)
 	}
-	return b.callOnce(ctx, addr, flagStranger, name, body)
+	return b.callOnce(ctx, addr, flagNonMember, name, body)
 }
 
 // CallMember runs a method of HandleReturning on the member of our cluster that listens at addr,

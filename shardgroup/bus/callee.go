@@ -15,8 +15,8 @@ import (
 // Limits of one incoming connection.
 const (
 	maxCallsPerLink     = 256             // handlers that run for a member
-	maxOpenCallsPerLink = 4               // handlers that run for a stranger
-	openIdleLimit       = 5 * time.Second // between a stranger's frames; waiting calls send pings
+	maxOpenCallsPerLink = 4               // handlers that run for a non-member
+	openIdleLimit       = 5 * time.Second // between a non-member's frames; waiting calls send pings
 )
 
 // callee answers the calls of one incoming connection.
@@ -27,10 +27,10 @@ type callee struct {
 	self   Identity // this node's identity when the connection was accepted
 	from   Identity
 	access access
-	open   bool // a stranger's connection
+	open   bool // a non-member's connection
 	// accepted is the zero point of the clock that pongs report (late.go).
 	accepted time.Time
-	// place is the connection's entry in Bus.strangerConns, if the caller is a stranger.
+	// place is the connection's entry in Bus.nonMemberConns, if the caller is a non-member.
 	place *limitedConn
 
 	mu      sync.Mutex                    // guards running
@@ -40,7 +40,7 @@ type callee struct {
 func newCallee(b *Bus, conn *link, h *preamble, self Identity) *callee {
 	return &callee{
 		bus: b, conn: conn, out: newFrameWriter(conn), self: self,
-		from: h.from, access: h.access(), open: h.stranger(), accepted: time.Now(),
+		from: h.from, access: h.access(), open: h.nonMember(), accepted: time.Now(),
 		running: make(map[uint64]context.CancelFunc),
 	}
 }
@@ -72,7 +72,7 @@ func (c *callee) run() {
 	}
 }
 
-// next reads a frame. A stranger's frames have a lower size limit and a read deadline.
+// next reads a frame. A non-member's frames have a lower size limit and a read deadline.
 func (c *callee) next(in io.Reader) (frame, error) {
 	if !c.open {
 		return readFrame(in, MaxBody)
@@ -85,11 +85,11 @@ func (c *callee) next(in io.Reader) (frame, error) {
 	if err == nil {
 		f.payload, err = readPayload(in, size)
 	}
-	c.bus.strangerConns.used(c.place)
+	c.bus.nonMemberConns.used(c.place)
 	return f, err
 }
 
-// The bus serves at most openFrames per openFramesPeriod to all strangers without a password.
+// The bus serves at most openFrames per openFramesPeriod to all non-members without a password.
 const (
 	openFrames       = 20
 	openFramesPeriod = 20 * time.Millisecond
@@ -168,20 +168,20 @@ func (c *callee) permitted(r *request) (method, error) {
 	switch c.access {
 	case accessMember:
 		return m, c.bus.admit(c.from, Channel{Kind: KindRPC})
-	case accessStranger:
+	case accessNonMember:
 		return m, c.admitOpenCall(r.method)
 	}
 	return m, nil
 }
 
-// admitOpenCall checks one call of a stranger, whose connection may be older than the current
+// admitOpenCall checks one call of a non-member, whose connection may be older than the current
 // password. AdmitOpenCall assumes that the caller has proved the current password. So the password
 // is compared afterwards, which also catches a change while AdmitOpenCall runs.
 func (c *callee) admitOpenCall(method string) (err error) {
 	if c.bus.deps.AdmitOpenCall != nil {
 		err = c.bus.deps.AdmitOpenCall(c.conn.RemoteAddr(), method)
 	}
-	if err == nil && c.conn.proved != c.bus.secret(accessStranger) {
+	if err == nil && c.conn.proved != c.bus.secret(accessNonMember) {
 		err = fmt.Errorf("%w: the password has changed since the handshake", ErrAuth)
 	}
 	if err != nil {
@@ -216,7 +216,7 @@ func (b *Bus) callContext(timeout time.Duration) (context.Context, context.Cance
 	return context.WithCancel(b.ctx)
 }
 
-// claim takes the token of a handler that is to run for a stranger. A member
+// claim takes the token of a handler that is to run for a non-member. A member
 // needs none.
 func (c *callee) claim() bool {
 	if !c.open {

@@ -7,9 +7,9 @@ import (
 )
 
 // connLimit bounds the number of connections that are not known to be a member's: of callers in
-// their handshake, and of strangers after it. When there are too many, the one that has been quiet
-// for the longest time is closed. A peer needs a few round trips only, so an attacker who merely
-// holds connections open cannot keep peers out, however many it holds.
+// their handshake, and of non-members after it. When there are too many, the one that has been
+// quiet for the longest time is closed. A peer needs a few round trips only, so an attacker who
+// merely holds connections open cannot keep peers out, however many it holds.
 type connLimit struct {
 	max int
 

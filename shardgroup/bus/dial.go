@@ -98,7 +98,7 @@ func (b *Bus) greetWithin(ctx context.Context, conn *link, h *preamble) (Identit
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
-	if errors.Is(err, ErrRecovered) && !h.stranger() && b.deps.OnRecovered != nil {
+	if errors.Is(err, ErrRecovered) && !h.nonMember() && b.deps.OnRecovered != nil {
 		b.deps.OnRecovered(h.from, peer)
 	}
 	if err != nil {

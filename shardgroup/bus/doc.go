@@ -13,7 +13,7 @@
 //   - A connection reaches a layer or a handler only if both ends named the same cluster and proved
 //     that they have its key, the caller named exactly this node and this incarnation, and Admit
 //     agreed. There are two exceptions. A caller that has the key but knows only an address
-//     (CallMember) reaches the methods of HandleReturning too. A stranger (CallAddr) proves the
+//     (CallMember) reaches the methods of HandleReturning too. A non-member (CallAddr) proves the
 //     password instead, and reaches the methods of HandleOpen and nothing else.
 //   - Members use a connection only if each has accepted the other's stamp (stamps.go).
 //   - With a secret, be it the key or the password, nothing is answered before the caller has
@@ -25,8 +25,8 @@
 //     that open, unless it is a *RemoteError, which is the handler's own answer.
 //   - A handler does not begin after the deadline of its caller (late.go).
 //   - Everything read from a peer is bounded before it is read.
-//   - Connections in their handshake and those of strangers are limited in number, and idle ones
+//   - Connections in their handshake and those of non-members are limited in number, and idle ones
 //     are closed to make room for new ones (connLimit).
-//   - The frames of strangers without a password are served at a limited rate (paceFrame).
+//   - The frames of non-members without a password are served at a limited rate (paceFrame).
 //   - Close returns when no goroutine of the bus is left.
 package bus

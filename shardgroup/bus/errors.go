@@ -65,7 +65,7 @@ func (e *AuthError) Unwrap() error { return ErrAuth }
 
 // authError returns an AuthError. format has one %s, for the name of the secret.
 func authError(h *preamble, format string) *AuthError {
-	return &AuthError{Reason: fmt.Sprintf(format, h.secretName()), Password: h.stranger()}
+	return &AuthError{Reason: fmt.Sprintf(format, h.secretName()), Password: h.nonMember()}
 }
 
 // refusal pairs a sentinel with the code it has on the wire. Codes are never

@@ -35,7 +35,7 @@ const (
 // Limits of a frame.
 const (
 	MaxBody     = 16 << 20 // bytes in the body of a call or of its answer
-	maxOpenBody = 64 << 10 // bytes in the body of a stranger's call
+	maxOpenBody = 64 << 10 // bytes in the body of a non-member's call
 	maxMethod   = 96       // bytes
 	frameRoom   = 1024     // bytes around a body: kind, id, method, code, message
 	frameHead   = 4 + 1 + 8

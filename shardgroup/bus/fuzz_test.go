@@ -115,7 +115,7 @@ func fuzzSeeds() [][]byte {
 		from: Identity{Cluster: fuzzSelf.Cluster, Node: "peer", Incarnation: "1"}, to: to,
 		channel: Channel{Kind: KindRPC}}
 	preambles := []preamble{member, member, member, member, member, member}
-	preambles[1].flags, preambles[1].to = flagStranger, Identity{}
+	preambles[1].flags, preambles[1].to = flagNonMember, Identity{}
 	preambles[2].channel = Channel{Kind: KindGroup, Group: "g"}
 	preambles[3].from.Cluster = "another cluster"
 	preambles[4].to.Incarnation = "an older incarnation"
@@ -201,7 +201,7 @@ func (f *fuzzBus) settled(t *testing.T, s *script) {
 	if n := len(f.links); n > 0 || !s.closed {
 		t.Fatalf("%d links are left, closed: %v", n, s.closed)
 	}
-	if f.handshakes.open+f.handshakes.order.Len()+f.strangerConns.open+f.strangerConns.order.Len()+
+	if f.handshakes.open+f.handshakes.order.Len()+f.nonMemberConns.open+f.nonMemberConns.order.Len()+
 		len(f.openRuns) > 0 {
 		t.Fatal("a place is still taken")
 	}
@@ -219,7 +219,7 @@ func fuzzWithoutSecret(t *testing.T, in []byte) {
 		return
 	}
 	ours := h.from.Cluster == fuzzSelf.Cluster && h.to.ServerID() == fuzzSelf.ServerID()
-	if f.members.Load() > 0 && (!ours || h.stranger()) || f.admitted.Load() > 0 && !ours {
+	if f.members.Load() > 0 && (!ours || h.nonMember()) || f.admitted.Load() > 0 && !ours {
 		t.Fatalf("a member's method ran for %+v", h)
 	}
 }
@@ -273,7 +273,7 @@ func fuzzWithProof(t *testing.T, in []byte) {
 	if h == nil || f.members.Load() == 0 {
 		return
 	}
-	if h.version != protoVersion || h.stranger() || h.from.Cluster != fuzzSelf.Cluster ||
+	if h.version != protoVersion || h.nonMember() || h.from.Cluster != fuzzSelf.Cluster ||
 		h.to.ServerID() != fuzzSelf.ServerID() {
 		t.Fatalf("a member's method ran for %+v", h)
 	}
@@ -344,10 +344,10 @@ func same(t *testing.T, what string, in, again []byte, decode func([]byte) (any,
 	}
 }
 
-// A stranger's preamble may claim a string of 64 KiB. That costs no memory. It is less than
+// A non-member's preamble may claim a string of 64 KiB. That costs no memory. It is less than
 // fuzzSlack, so FuzzPreamble would not notice.
 func TestFalseLengthInPreamble(t *testing.T) {
-	body := append([]byte{protoVersion, flagStranger}, make([]byte, nonceSize)...)
+	body := append([]byte{protoVersion, flagNonMember}, make([]byte, nonceSize)...)
 	body = append(body, 0xff, 0xff)
 	h, err := decodePreamble(body)
 	if !errors.Is(err, errMalformed) || len(h.from.Cluster) > len(body) {

@@ -98,7 +98,7 @@ func (v *verdict) check(h *preamble) error {
 	switch {
 	case v.code != "":
 		return &Refusal{Code: v.code, Msg: v.msg}
-	case h.stranger():
+	case h.nonMember():
 		return nil
 	case v.self.Cluster != h.from.Cluster:
 		return ErrForeignCluster

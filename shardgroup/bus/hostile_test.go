@@ -107,8 +107,8 @@ func TestPeersGetInThroughACrowd(t *testing.T) {
 	}
 }
 
-// Strangers that have said who they are may ask the open methods; that they hold their
-// connections keeps neither peers nor other strangers out.
+// Non-members that have said who they are may ask the open methods; that they hold their
+// connections keeps neither peers nor other non-members out.
 func TestStrangersMakeRoom(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fleet) {
 		a, b, s := f.open("c", "a", ""), f.open("c", "b", ""), f.open("other", "s", "")
@@ -159,7 +159,7 @@ func TestCrowdThatIsSlowToLeave(t *testing.T) {
 	})
 }
 
-// A stranger who has connected while there was no password, and holds his connection, has not
+// A non-member who has connected while there was no password, and holds his connection, has not
 // proved the one that is set later.
 func TestStrangerFromBeforeThePassword(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fleet) {
@@ -183,7 +183,7 @@ func TestStrangerFromBeforeThePassword(t *testing.T) {
 	})
 }
 
-// A stranger who waits for a slow answer is no idle one: he stays, though others come and go.
+// A non-member who waits for a slow answer is no idle one: he stays, though others come and go.
 func TestSlowAnswerToAStranger(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fleet) {
 		b, s := f.open("c", "b", ""), f.open("other", "s", "")
@@ -226,7 +226,7 @@ func TestCancelledCallsCount(t *testing.T) {
 				_, _ = c.Write(append(frameHeader(9+len(payload), 1, id), payload...))
 				_, _ = c.Write(frameHeader(9, 5, id))
 			}
-			time.Sleep(200 * time.Millisecond) // virtual: strangers' frames are paced
+			time.Sleep(200 * time.Millisecond) // virtual: non-members' frames are paced
 			_ = c.Close()
 			synctest.Wait()
 		}
@@ -241,8 +241,8 @@ func TestCancelledCallsCount(t *testing.T) {
 	})
 }
 
-// Strangers who send frames without a pause get a thousand a second served, all of them together.
-// Peers and other strangers get in meanwhile, and the bus closes at once.
+// Non-members who send frames without a pause get a thousand a second served, all of them together.
+// Peers and other non-members get in meanwhile, and the bus closes at once.
 func TestStrangersWhoFlood(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fleet) {
 		a, b, s := f.open("c", "a", ""), f.open("c", "b", ""), f.open("other", "s", "")
@@ -443,7 +443,7 @@ func TestOverheardProof(t *testing.T) {
 	})
 }
 
-// A member's frames are believed even less than a stranger's where they announce much and bring
+// A member's frames are believed even less than a non-member's where they announce much and bring
 // little.
 func TestMemberThatPromisesMuch(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fleet) {

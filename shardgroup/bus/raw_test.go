@@ -147,7 +147,7 @@ func opening(flags, channel byte, names ...string) []byte {
 	return append(binary.BigEndian.AppendUint16([]byte("RDBT\x01"), uint16(len(body))), body...)
 }
 
-// What a stranger's frames announce is neither believed nor allocated.
+// What a non-member's frames announce is neither believed nor allocated.
 func TestLyingFrames(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fleet) {
 		f.open("c", "b", "").HandleOpen("meet", echo)

@@ -43,14 +43,14 @@ func (b *Bus) AskStamp(ctx context.Context, addr string) (Greeting, error) {
 }
 
 func (b *Bus) addStamp(h *preamble) {
-	if b.deps.Stamps != nil && !h.stranger() {
+	if b.deps.Stamps != nil && !h.nonMember() {
 		h.stamp = b.deps.Stamps.Own()
 	}
 }
 
 // judgeCaller lets Deps.Stamps judge a caller, and sets the stamp for the verdict.
 func (b *Bus) judgeCaller(h *preamble) (err error) {
-	if b.deps.Stamps == nil || h.stranger() {
+	if b.deps.Stamps == nil || h.nonMember() {
 		return nil
 	}
 	if h.flags&flagStampOnly == 0 {

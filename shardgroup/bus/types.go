@@ -174,13 +174,13 @@ type Deps struct {
 	Admit func(from Identity, ch Channel) error
 	// Stamps judges the other end of each handshake between members. nil sends no stamp.
 	Stamps Stamps
-	// AdmitStranger reports whether a stranger at that address may call open methods; its
-	// reason reaches the stranger. nil admits.
-	AdmitStranger func(remote net.Addr) error
-	// AdmitOpenCall is the same for one call of a stranger who was admitted.
+	// AdmitNonMember reports whether a non-member at that address may call open methods; its
+	// reason reaches the non-member. nil admits.
+	AdmitNonMember func(remote net.Addr) error
+	// AdmitOpenCall is the same for one call of a non-member who was admitted.
 	AdmitOpenCall func(remote net.Addr, method string) error
 	// Key is what members of the cluster that we are in prove to each other,
-	// Password what strangers prove. nil or "" means that nothing is proved.
+	// Password what non-members prove. nil or "" means that nothing is proved.
 	Key, Password func() string
 	// Harmless reports whether it does no harm if a cluster sends the clients of one of its members
 	// to this node. HasLeft reports whether this node is or was that member, and will never be in

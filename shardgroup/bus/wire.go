@@ -32,7 +32,7 @@ const (
 	maxMessage = 4096 // bytes in a handshake message
 	nonceSize  = 32   // bytes
 
-	flagStranger  byte = 1 << 0 // the caller is no member: open methods only
+	flagNonMember byte = 1 << 0 // the caller is no member: open methods only
 	flagReturning byte = 1 << 1 // a member that knows the callee's address but not its id
 	flagSecret    byte = 1 << 2 // the caller has a secret and expects a challenge
 	flagStampOnly byte = 1 << 3 // the caller only wants the callee's stamp
@@ -52,12 +52,12 @@ type preamble struct {
 	calleeStamp []byte // is sent in the verdict
 }
 
-func (h *preamble) stranger() bool { return h.access() == accessStranger }
+func (h *preamble) nonMember() bool { return h.access() == accessNonMember }
 
 func (h *preamble) access() access {
 	switch {
-	case h.flags&flagStranger != 0:
-		return accessStranger
+	case h.flags&flagNonMember != 0:
+		return accessNonMember
 	case h.flags&flagReturning != 0:
 		return accessReturning
 	}
@@ -66,7 +66,7 @@ func (h *preamble) access() access {
 
 // secretName names the secret of this handshake, for error messages.
 func (h *preamble) secretName() string {
-	if h.stranger() {
+	if h.nonMember() {
 		return "password"
 	}
 	return "cluster key"
@@ -146,7 +146,7 @@ type decoder struct {
 func (d *decoder) bytes(n int) []byte {
 	if n > len(d.b) {
 		d.b, d.err = nil, errMalformed
-		return make([]byte, min(n, 8)) // enough for a number; n may be a stranger's
+		return make([]byte, min(n, 8)) // enough for a number; n may be a non-member's
 	}
 	head := d.b[:n]
 	d.b = d.b[n:]

@@ -369,9 +369,9 @@ func (a *arrival) begin(
 	})
 }
 
-// timeAhead returns by how many ms this group's time is ahead of the source's, or 0 if that is less
-// than toleratedAhead. A slow answer makes the difference seem larger, never smaller. So timeAhead
-// checks a difference by a second request, and takes the smaller one.
+// timeAhead returns by how many ms this group's log time is ahead of the source's, or 0 if that is
+// less than toleratedAhead. A slow answer makes the difference seem larger, never smaller. So
+// timeAhead checks a difference by a second request, and takes the smaller one.
 func (a *arrival) timeAhead(
 	ctx context.Context, m *slotmap.Map, mig *slotmap.Migration, answer *exportAnswer,
 ) int64 {

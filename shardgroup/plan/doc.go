@@ -10,7 +10,7 @@
 //  2. A new data member comes in as a learner, and gets a vote when it has caught up and answers.
 //  3. So does the witness, as soon as the data members that vote are even in number.
 //  4. A member that is not wanted any more is removed when the group can spare its vote.
-//  5. A leader that is not wanted itself hands over first. See also moved.go.
+//  5. A leader that is not wanted itself transfers leadership first. See also moved.go.
 //
 // Step 4 may wait for the votes of steps 2 and 3. shardgroup/learners.go tells when a learner may
 // vote, and how long a silent one is waited for; shardgroup/silent_witness.go, when another witness

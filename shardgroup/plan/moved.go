@@ -13,10 +13,11 @@ import (
 //
 //   - it does not wait for a map from after its election, which takes a metadata leader;
 //   - nor for a promotion, which may wait for its learner for as long as a copy takes;
-//   - it also hands over to a member that is being forgotten, which can serve meanwhile;
+//   - it also transfers leadership to a member that is being forgotten, which can serve meanwhile;
 //   - if it hears none of those candidates, but the map shows one without a fault, their link may
-//     be cut. Then it hands over to any other voter, once in a node time-out (detour). That one
-//     passes the leadership on. A witness takes care not to give it back at once (leadAsWitness).
+//     be cut. Then it transfers leadership to any other voter, once in a node time-out (detour).
+//     That one passes the leadership on. A witness takes care not to give it back at once
+//     (leadAsWitness).
 //
 // While it hears no candidate, and all have a fault, it goes on leading: a new member can get the
 // keys only from it.
@@ -26,10 +27,10 @@ func (w *Wanted) HasMoved(id string) bool {
 	return !slices.Contains(w.Data, id) && !slices.Contains(w.leavingMembers, id)
 }
 
-// Candidates lists the members to which a leader that has moved may hand over.
+// Candidates lists the members to which a leader that has moved may transfer leadership.
 func (w *Wanted) Candidates() []string { return slices.Concat(w.Data, w.leavingMembers) }
 
-// StepIfMoved says how a leader hands over if it has moved, and can do so now.
+// StepIfMoved says how a leader transfers leadership if it has moved, and can do so now.
 func (w *Wanted) StepIfMoved(
 	m *slotmap.Map, self string, have replica.Configuration, peers map[string]Peer,
 ) Step {

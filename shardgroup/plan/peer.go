@@ -52,7 +52,7 @@ func Peers(
 		known, ok := since[p.ID]
 		states[p.ID] = Peer{Lag: lag, Alive: !silent, Dead: silent && ok && now.Sub(known) >= limit,
 			Copying: now.Sub(p.Delivery) < limit, RecentlyCaughtUp: p.RecentlyCaughtUp,
-			NoSpace: p.NoRoom, Unreachable: p.Unreachable, TooSlow: p.TooSlow}
+			NoSpace: p.NoSpace, Unreachable: p.Unreachable, TooSlow: p.TooSlow}
 	}
 	return states
 }

@@ -27,8 +27,9 @@ import (
 //
 // Leadership tells the code that runs this member when it begins and ceases to lead.
 //
-// A leader can also hand over, without a time-out (transfer.go). The reasons are in docs/adr/0012
-// and 0014, and for transfers in 0059. One whose entries the network loses resigns (resign.go).
+// A leader can also transfer leadership, without a time-out (transfer.go). The reasons are in
+// docs/adr/0012 and 0014, and for transfers in 0059. One whose entries the network loses resigns
+// (resign.go).
 
 // watchLeader makes this member a candidate when its leader has been silent for candidacyTimeout
 // and a random time more, or at once when campaign is called. The library's own timer would fire

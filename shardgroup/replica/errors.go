@@ -20,7 +20,7 @@ var (
 	ErrNotReady = errors.New("no entry of this term is applied yet")
 	// ErrUnreachable is returned when a request to a member has failed.
 	ErrUnreachable = errors.New("the member cannot be reached")
-	// ErrTransferring is returned while leadership is being handed over.
+	// ErrTransferring is returned while leadership is being transferred.
 	ErrTransferring = errors.New("leadership is being transferred")
 	// ErrBusy is returned when a limit is reached.
 	ErrBusy = errors.New("too many requests in progress")

@@ -28,7 +28,7 @@ import (
 //     then nothing is delayed for promptTime. The same happens when a connection breaks. If they
 //     are late the next time too, that time is twice as long, and so on (backOff): some replica
 //     always takes longer.
-//   - The leader hands over, or the configuration changes (feedWitnessesAndWait).
+//   - The leader transfers leadership, or the configuration changes (feedWitnessesAndWait).
 //   - The witness is a learner, or has more to catch up on than MaxAppend entries.
 //
 // The library's goroutine that sends to the witness blocks in feeder.delayAndFill with the first

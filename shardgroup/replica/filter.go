@@ -131,8 +131,8 @@ type memberView interface {
 	appliedByRaft() uint64
 	// installing tells the log that a snapshot is being installed.
 	installing(bool)
-	// makeRoom may free space for a leader's snapshot of that size.
-	makeRoom(bytes uint64)
+	// makeSpace may free space for a leader's snapshot of that size.
+	makeSpace(bytes uint64)
 	// forgetTail corrects the library's last entry after a leader's snapshot is installed.
 	forgetTail(*raft.InstallSnapshotRequest)
 	// abandonSnapshot ends the wait for the rest of a snapshot, if that has stopped coming.

@@ -60,7 +60,7 @@ func (s *standIn) fail(error)                              {}
 func (s *standIn) mute() error                             { return nil }
 func (s *standIn) forgetTail(*raft.InstallSnapshotRequest) {}
 func (s *standIn) abandonSnapshot()                        {}
-func (s *standIn) makeRoom(uint64)                         {}
+func (s *standIn) makeSpace(uint64)                        {}
 func (s *standIn) installing(yes bool)                     { s.install = append(s.install, yes) }
 
 // outcome is what the filter made of a request.

@@ -45,8 +45,8 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 	}
 	answer := make(chan raft.RPCResponse, 1)
 	original := *rpc
-	makeRoom := sync.OnceFunc(func() { f.member.makeRoom(uint64(req.Size)) })
-	rpc.RespChan, rpc.Reader = answer, incomingSnapshot{rpc.Reader, f.member, makeRoom}
+	makeSpace := sync.OnceFunc(func() { f.member.makeSpace(uint64(req.Size)) })
+	rpc.RespChan, rpc.Reader = answer, incomingSnapshot{rpc.Reader, f.member, makeSpace}
 	f.offered.Store(req.LastLogIndex)
 	f.offeredBy = req.ID
 	f.member.installing(true)
@@ -77,9 +77,9 @@ func (f *filter) install(rpc *raft.RPC, req *raft.InstallSnapshotRequest, stop <
 // may begin one just after install has looked, and a candidate by transfer stays one until its
 // election times out. So the role is checked again while the library reads.
 type incomingSnapshot struct {
-	data     io.Reader
-	member   memberView
-	makeRoom func() // Read calls it, since the filter must not wait for the disk
+	data      io.Reader
+	member    memberView
+	makeSpace func() // Read calls it, since the filter must not wait for the disk
 }
 
 // Read implements io.Reader.
@@ -88,12 +88,12 @@ func (s incomingSnapshot) Read(b []byte) (int, error) {
 		_, _ = io.Copy(io.Discard, s.data) // or it would be taken for the connection's next request
 		return 0, errCandidate
 	}
-	s.makeRoom()
+	s.makeSpace()
 	return s.data.Read(b)
 }
 
-// makeRoom calls Deps.MakeRoom, unless the storage may be closed.
-func (r *Replica) makeRoom(bytes uint64) {
+// makeSpace calls Deps.MakeSpace, unless the storage may be closed.
+func (r *Replica) makeSpace(bytes uint64) {
 	if r.freeSpace != nil && !r.stores.over.Load() {
 		r.freeSpace(bytes, r.LogBytes())
 	}

@@ -3,7 +3,7 @@
 //
 // Its job: to start and stop the member, to propose entries and report what became of them, to tell
 // who leads and whether this member may read as leader (lease, quorum), to change the configuration
-// one step at a time, to hand leadership over, to decide when a snapshot is due, and to work around
+// one step at a time, to transfer leadership, to decide when a snapshot is due, and to work around
 // what the library leaves to its user (see DESIGN.md).
 //
 // This file starts and stops a member, from what options.go describes. It wraps each part of the
@@ -67,7 +67,7 @@ type Replica struct {
 	stable     raft.StableStore // without the stableStore wrapper
 	syncLog    func() error     // see persistence.GroupStore.SyncLog
 
-	freeSpace  func(snapshotBytes, logBytes uint64) // Deps.MakeRoom
+	freeSpace  func(snapshotBytes, logBytes uint64) // Deps.MakeSpace
 	leaseClock func() time.Time                     // Deps.LeaseClock
 
 	ctx      context.Context // ends when Shutdown begins
@@ -128,7 +128,7 @@ func newReplica(d Deps, o Options) (*Replica, error) {
 	r := &Replica{
 		options:     o,
 		log:         d.Logger,
-		freeSpace:   d.MakeRoom,
+		freeSpace:   d.MakeSpace,
 		leaseClock:  d.LeaseClock,
 		failure:     make(chan error, 1),
 		leadership:  make(chan LeaderChange),

@@ -5,11 +5,12 @@ import "time"
 // How a leader that is heard, but cannot commit, makes way for another.
 //
 // A network may lose all large packets, as with a wrong MTU. Then heartbeats pass, and prevent an
-// election, but nothing is committed. The leader cannot hand over, since no successor gets its log.
-// So it resigns (noteAttempt): it is mute, as with a disk that hangs, until it hears another
-// leader. As a candidate it would win again, with the longest log. To the others this is a leader
-// that has died, so leases need no further rule. Only packets that stay unacknowledged count, not
-// the lack of commits: another leader would be no help against narrow links or slow followers.
+// election, but nothing is committed. The leader cannot transfer leadership, since no successor
+// gets its log. So it resigns (noteAttempt): it is mute, as with a disk that hangs, until it hears
+// another leader. As a candidate it would win again, with the longest log. To the others this is a
+// leader that has died, so leases need no further rule. Only packets that stay unacknowledged
+// count, not the lack of commits: another leader would be no help against narrow links or slow
+// followers.
 
 // The times of a resignation, in election times.
 const (

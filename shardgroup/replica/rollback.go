@@ -13,9 +13,9 @@ import (
 // What is committed stays, as long as a majority keeps what it acknowledged. With a log that is not
 // synced (appendfsync everysec or no), or a disk that lies, a majority may lose the end of its logs
 // together and elect a leader without it. A member that kept more has then applied entries that the
-// group does not have. The library would cut its log, take the leader's entries, and skip them, as
-// their indexes are applied: the member's state would differ from the group's for ever. So the
-// member fails, with ErrRolledBack, as soon as it sees that: when it is told to cut off what is
+// group does not have. The library would truncate its log, take the leader's entries, and skip
+// them, as their indexes are applied: the member's state would differ from the group's for ever. So
+// the member fails, with ErrRolledBack, as soon as it sees that: when it is told to cut off what is
 // committed (checkRollback), or when a leader has other entries than its snapshot holds
 // (rolledBack, rolledBackBy). What to do about it is its owner's decision: docs/adr/0021.
 //

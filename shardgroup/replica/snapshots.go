@@ -27,7 +27,7 @@ import (
 //     lag a little, as long as that is smaller than the snapshot (trailing).
 //  4. A member that needs entries from before that tail is sent the leader's snapshot, and needs
 //     the log after it next. To store and to load a large one takes minutes, in which the leader
-//     takes more snapshots. If it cut its log after them as usual, that member would need one
+//     takes more snapshots. If it truncated its log after them as usual, that member would need one
 //     snapshot after another and never catch up. So the leader keeps what such members need
 //     (deliveries).
 //  5. The member installs the snapshot unless it has all of it already (install.go).
@@ -41,8 +41,8 @@ import (
 // A witness keeps its log as long as a data member is away, and may exchange most of it for such a
 // copy (ExchangeLog): a member that needs the deleted entries is sent the copy. The witness's own
 // snapshots hold no data and would hide the copy, as the library sends the newest. So none is taken
-// until the log is cut, nor while a leader's is installed; from then on logStore.suffices sees to
-// it.
+// until the log is truncated, nor while a leader's is installed; from then on logStore.suffices
+// sees to it.
 
 // Beyond largeSnapshot the limits of entries and bytes grow with the snapshot. Otherwise a large
 // member would write one after another for a trickle of writes.
@@ -410,7 +410,7 @@ type delivery struct {
 	index uint64    // of its last entry
 	ended time.Time // zero: it is under way
 	taken bool      // the member has it
-	full  bool      // the member's disk had no room for it
+	full  bool      // the member's disk had no free space for it
 }
 
 func (d *deliveries) begin(peer string, index uint64) {
@@ -440,8 +440,8 @@ func (d *deliveries) time(peer string) time.Time {
 	return time.Time{}
 }
 
-// noRoom returns the value of Peer.NoRoom.
-func (d *deliveries) noRoom(peer string, matched uint64) bool {
+// noSpace returns the value of Peer.NoSpace.
+func (d *deliveries) noSpace(peer string, matched uint64) bool {
 	sent, _ := d.latest(peer)
 	return sent.full && matched < sent.index
 }
@@ -560,14 +560,14 @@ func (r *Replica) LogAfter(index uint64) (entries, bytes uint64) {
 	return entries, uint64(float64(r.LogBytes()) * float64(entries) / float64(last-first+1))
 }
 
-// ExchangeLog stores a copy of a data member's snapshot, and cuts the log up to its end. open gets
-// it from that member's OpenSnapshot, which may take as long as a snapshot does: this member takes
-// none meanwhile, since it would be newer than the copy and hide it.
+// ExchangeLog stores a copy of a data member's snapshot, and truncates the log up to its end. open
+// gets it from that member's OpenSnapshot, which may take as long as a snapshot does: this member
+// takes none meanwhile, since it would be newer than the copy and hide it.
 func (r *Replica) ExchangeLog(
 	ctx context.Context, open func(index uint64) (about []byte, file io.Reader, err error),
 ) error {
 	r.guarded.exchanging.Store(true)
-	// It stays set at Shutdown, since the cut may go on.
+	// It stays set at Shutdown, since the truncation may go on.
 	defer func() { r.guarded.exchanging.Store(r.ctx.Err() != nil) }()
 	if err := r.TakeSnapshot(); err != nil { // takes none, but waits for one that is under way
 		return err
@@ -597,14 +597,15 @@ func (r *Replica) ExchangeLog(
 		return errHidden
 	}
 	r.snapshots.note(position{m.Index, m.Term}, uint64(m.Size))
-	return r.cutLog(m.Index)
+	return r.truncateLog(m.Index)
 }
 
-// cutLog calls logStore.cut, but does not wait beyond Shutdown. On a full disk the cut ends only
-// when the store is closed, and the owner does that after ExchangeLog has returned.
-func (r *Replica) cutLog(index uint64) error {
+// truncateLog calls logStore.truncate, but does not wait beyond Shutdown. On a full disk the
+// truncation ends only when the store is closed, and the owner does that after ExchangeLog has
+// returned.
+func (r *Replica) truncateLog(index uint64) error {
 	result := make(chan error, 1)
-	r.spawn(func() { result <- r.guarded.cut(index) })
+	r.spawn(func() { result <- r.guarded.truncate(index) })
 	select {
 	case err := <-result:
 		return err
@@ -613,9 +614,9 @@ func (r *Replica) cutLog(index uint64) error {
 	}
 }
 
-// cut deletes the entries before index, at which a snapshot ends. The entry at index stays, as
+// truncate deletes the entries before index, at which a snapshot ends. The entry at index stays, as
 // PrevLogEntry of the next AppendEntries.
-func (l *logStore) cut(index uint64) error {
+func (l *logStore) truncate(index uint64) error {
 	first, err := l.FirstIndex()
 	if err != nil || first == 0 || first >= index {
 		return err

@@ -88,7 +88,7 @@ func TestSnapshotsByEntriesAndBytes(t *testing.T) {
 					g.mustPut(a, fmt.Sprintf("entry %09d", i))
 				}
 				g.eventually("a snapshot", func() bool { return a.SnapshotIndex() > 200 })
-				synctest.Wait() // the log is cut after the snapshot is stored
+				synctest.Wait() // the log is truncated after the snapshot is stored
 				if first, _ := a.store.Log.FirstIndex(); first < 100 {
 					t.Errorf("the log still begins at %d", first)
 				}

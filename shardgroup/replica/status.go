@@ -303,8 +303,8 @@ type Peer struct {
 	// Delivery is when it was sent a snapshot last, now if that is under way: meanwhile it answers
 	// nothing. Zero if there was none, or it failed.
 	Delivery time.Time
-	// NoRoom says that its disk was too full for the latest snapshot, which it still needs.
-	NoRoom bool
+	// NoSpace says that its disk was too full for the latest snapshot, which it still needs.
+	NoSpace bool
 	// Matched is the highest index known to be in the peer's log.
 	Matched uint64
 	// RecentlyCaughtUp says that it has all that was committed one or two seconds ago.
@@ -327,7 +327,7 @@ func (r *Replica) Progress() []Peer {
 		c := r.evidence.contact(s.ID, term)
 		peers = append(peers, Peer{ID: s.ID, Voter: s.Voter, LastContact: c.at, Matched: c.matched,
 			RecentlyCaughtUp: r.recentlyCaughtUp(c), Delivery: r.transport.deliveries.time(s.ID),
-			Unreachable: c.unreachable, NoRoom: r.transport.deliveries.noRoom(s.ID, c.matched),
+			Unreachable: c.unreachable, NoSpace: r.transport.deliveries.noSpace(s.ID, c.matched),
 			TooSlow: time.Since(c.tooSlowAt) < tooSlowFactor*r.options.election()})
 	}
 	return peers

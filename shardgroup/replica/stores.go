@@ -382,7 +382,7 @@ func (l *logStore) suffices() bool {
 	if l.retain == nil {
 		return true
 	}
-	if l.exchanging.Load() || l.stores.installing.Load() { // the log is about to be cut
+	if l.exchanging.Load() || l.stores.installing.Load() { // the log is about to be truncated
 		return false
 	}
 	first, err := l.FirstIndex()

@@ -13,7 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// How a leader hands over (Raft thesis, section 3.10). Writes go on during the first two steps.
+// How a leader transfers leadership (Raft thesis, section 3.10). Writes go on during the first two
+// steps.
 //
 //  1. The leader announces the transfer (announceTransfer). The successor connects to the other
 //     voters (connectToVoters): a new connection takes up to four round trips. One that has
@@ -53,7 +54,7 @@ type transferState struct {
 	unconnected atomic.Bool // of a successor: connectToVoters has not reached a majority
 }
 
-// Transfer hands leadership to a caught-up voter, after the change of the configuration that is
+// Transfer passes leadership to a caught-up voter, after the change of the configuration that is
 // under way, if there is one. It returns nil when this member does not lead any more, ErrNotRun
 // when the voter was not asked to take over, and otherwise an error after which this member leads
 // on. If it has sent TimeoutNow it has no lease for the rest of the term: an unanswered request may
@@ -89,7 +90,7 @@ func (r *Replica) TransferAfter(ctx context.Context, id string, index uint64) er
 	return t.elect(ctx)
 }
 
-// transfer is one attempt of the leader of a term to hand over.
+// transfer is one attempt of the leader of a term to transfer leadership.
 type transfer struct {
 	leader *Replica
 	to     string // the successor

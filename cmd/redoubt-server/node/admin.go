@@ -262,7 +262,7 @@ func (ad *admin) ChangeLibraries(ctx context.Context, c slotmap.Change) error {
 	return ad.changeEverywhere(ctx, c)
 }
 
-// Shutdown implements SHUTDOWN: the process is told to end; Stop hands over first.
+// Shutdown implements SHUTDOWN: the process is told to end; Stop transfers leadership first.
 func (ad *admin) Shutdown(ctx context.Context, o server.ShutdownOptions) error {
 	if o.Abort {
 		return process.ReplyError("ERR No shutdown in progress.")

@@ -34,7 +34,7 @@ func (ad *admin) Failover(ctx context.Context, mode cluster.FailoverMode) error 
 		return err
 	}
 	// FORCE: the master does not answer, so the members will elect a leader on their own. Unless
-	// they elect this node, ask the new leader to hand over.
+	// they elect this node, ask the new leader to transfer leadership.
 	ad.Background(func() {
 		ctx, cancel := context.WithTimeout(ad.Ctx, process.AdminTimeout)
 		defer cancel()
@@ -51,9 +51,9 @@ var errDiskStalled = process.ReplyError("ERR this node cannot be the master: its
 var errNotElected = process.ReplyError("ERR the master has stepped down, but this node was not " +
 	"elected")
 
-// requestTransfer asks the group's leader to hand over to this node, and asks again if the same
-// leader is re-elected instead. The election has a time-out of its own: once the master has stepped
-// down it goes on whatever this command answers.
+// requestTransfer asks the group's leader to transfer leadership to this node, and asks again if
+// the same leader is re-elected instead. The election has a time-out of its own: once the master
+// has stepped down it goes on whatever this command answers.
 func (ad *admin) requestTransfer(ctx context.Context, g *shardgroup.Group) error {
 	leader, term := g.Replica().Leader()
 	if leader == "" {

@@ -40,7 +40,7 @@ var _ server.Inspector = (*inspector)(nil)
 // Persistence implements server.Inspector.
 func (in *inspector) Persistence() info.Persistence {
 	p := in.saves.status()
-	p.DiskFull = in.agent.DiskRoom() < 0
+	p.DiskFull = in.agent.FreeSpace() < 0
 	if size := in.agent.SetAside.Load(); size != nil {
 		p.SetAsideStores, p.SetAsideBytes = size.Stores, size.Bytes
 	}

@@ -148,7 +148,7 @@ func compose(p *process.Process, table *command.Table) (*Node, error) {
 	n.saves = &saves{Process: p, shard: n.shard}
 	n.membership = membership.New(p, id, n.topology, n.addresses, n.agent, n.frontend.Load)
 	n.seeds = recovery.NewSeeds(recovery.SeedDeps{
-		Identity: n.identity, Storage: p.Deps.Storage, Table: table, Room: p.DiskRoom,
+		Identity: n.identity, Storage: p.Deps.Storage, Table: table, FreeSpace: p.FreeSpace,
 		Engine:     func() string { return p.Config.Load().Raft.LogEngine },
 		ReadSealed: n.agent.ReadSealed,
 	})
@@ -181,7 +181,7 @@ func (n *Node) startCluster() (greeted bool, err error) {
 	b, err := bus.Open(bus.Deps{
 		Network: sleepingNetwork{n.Deps.Bus, n.admin.sleep}, Logger: n.Log,
 		Self: n.identity.OnBus, Resolve: n.addresses.Resolve, Admit: n.topology.Admit,
-		Key: n.identity.Key, Password: n.Password, AdmitStranger: n.membership.AdmitStranger,
+		Key: n.identity.Key, Password: n.Password, AdmitNonMember: n.membership.AdmitNonMember,
 		AdmitOpenCall: n.membership.AdmitOpenCall, PasswordHint: membership.HintPassword,
 		Stamps: n.addresses.ShownStamps(), Files: n.Config.Load().ReservedFiles(),
 		Harmless: n.addresses.IsHarmless, HasLeft: n.membership.HasLeft,
@@ -282,13 +282,13 @@ func (n *Node) slotsLoop() {
 	}
 }
 
-// Stop hands leadership over, closes everything and waits for it. ctx does not bound the closing.
+// Stop transfers leadership, closes everything and waits for it. ctx does not bound the closing.
 func (n *Node) Stop(ctx context.Context) {
 	led := n.shard.Leading()
 	if led {
 		n.awaitMoves(ctx)
 	}
-	n.agent.HandOver(ctx)
+	n.agent.TransferAll(ctx)
 	if led {
 		n.shard.redirect(ctx)
 	}

@@ -276,7 +276,8 @@ func masterLostData(m *slotmap.Map, g *shardgroup.Group) bool {
 	})
 }
 
-// redirectTime is how long a master that was told to stop stays after it has handed over.
+// redirectTime is how long a master that was told to stop stays after it has transferred
+// leadership.
 const redirectTime = 300 * time.Millisecond
 
 // redirect leaves the frontend time to send clients to the new master, if there is one. Client

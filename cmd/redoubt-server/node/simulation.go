@@ -60,7 +60,7 @@ func (n *Node) Unsettled() string {
 	return why
 }
 
-// Kill closes everything without handing over, as a crash would.
+// Kill closes everything without a transfer of leadership, as a crash would.
 func (n *Node) Kill() { n.shutdown() }
 
 // Serves reports whether this node is the one that serves a slot right now.

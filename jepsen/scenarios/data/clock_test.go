@@ -11,8 +11,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// After an error of most clocks a group's time is ahead of them (shardgroup/clock.go). The sleeps
-// here are the time that has to be counted rightly then.
+// After an error of most clocks a group's log time is ahead of them (shardgroup/clock.go). The
+// sleeps here are the time that has to be counted rightly then.
 
 func takesLock(c *sim.Cluster, host int, who string, life time.Duration) bool {
 	return c.Call(host, "SET", "{06S}lock", who, "NX", "PX", sim.Ms(life)).Value.String() == "OK"

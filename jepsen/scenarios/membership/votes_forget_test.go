@@ -161,7 +161,7 @@ func TestForgottenVoteStaysUntilReplaced(t *testing.T) {
 		for _, i := range []int{1, 3} { // one of them will be the witness
 			c.Hosts[i].Disk.SetFault(func(what, _ string) error {
 				if what == "snapshot" {
-					time.Sleep(700 * time.Millisecond) // the copy outlasts several rounds of duties
+					time.Sleep(700 * time.Millisecond) // the copy outlasts several rounds of the leader loop
 				}
 				return nil
 			})

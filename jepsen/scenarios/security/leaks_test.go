@@ -71,7 +71,7 @@ func TestFailedMastersAddressGetsNoPassword(t *testing.T) {
 			Resolve:  func(string) (string, error) { return "", net.ErrClosed },
 			Key:      func() string { return "another" },
 			Password: func() string { return "secret" },
-			AdmitStranger: func(net.Addr) error {
+			AdmitNonMember: func(net.Addr) error {
 				proofs.Add(1)
 				return nil
 			},

@@ -136,7 +136,7 @@ func (d *deposedLeader) play(t *testing.T, seed uint64) (unaware bool) {
 	for _, h := range d.Hosts() {
 		d.Delay(d.Hosts(), []int{h}, []time.Duration{0, 1, 5, 10}[d.rng.IntN(4)]*time.Millisecond)
 	}
-	// then no tick is due for a while: it would block the leader's duties
+	// then no tick is due for a while: it would block the leader loop
 	time.Sleep(35 * time.Second)
 	d.note("host %d is paused", deposedHost)
 	for _, g := range d.groups() {

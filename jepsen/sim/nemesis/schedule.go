@@ -90,7 +90,7 @@ const (
 	// one sync of each of Hosts fails, if it comes before a KindDisk
 	KindSyncFail Kind = "syncfail"
 	KindDiskFull Kind = "diskfull" // disks of Hosts have only their reserve, until a KindDisk
-	KindDiskLow  Kind = "disklow"  // they have shortRoom beside it, until a KindDisk
+	KindDiskLow  Kind = "disklow"  // they have shortSpace beside it, until a KindDisk
 	KindDamage   Kind = "damage"   // a bit goes wrong in each group's files on Hosts
 	KindClock    Kind = "clock"    // wall clocks of Hosts are wrong by D
 	KindSleep    Kind = "sleep"    // DEBUG SLEEP D

@@ -18,8 +18,8 @@ const (
 	disposeParts = 64                    // the most pieces a file is cut into
 	// A path that has waited for disposeLimit gets no pauses, or a fast log would fill the disk.
 	disposeLimit = 10 * time.Second
-	// With fewer free bytes than disposeRoom there are none either: that time may be too long.
-	disposeRoom = 1 << 30
+	// With fewer free bytes than disposeSpace there are none either: that time may be too long.
+	disposeSpace = 1 << 30
 )
 
 // Disposer deletes obsolete files and directories in the background. Those left by a crash are
@@ -110,9 +110,9 @@ func isShared(path string, info os.FileInfo) bool {
 }
 
 // pause sleeps for disposePause, but not beyond the path's disposeLimit. It returns false, without
-// waiting, if the disk has little room, and once Close has been called.
+// waiting, if the disk has little free space, and once Close has been called.
 func (d *Disposer) pause(path obsoletePath) bool {
-	if s, err := d.space(filepath.Dir(path.name)); err == nil && s.Free < disposeRoom {
+	if s, err := d.space(filepath.Dir(path.name)); err == nil && s.Free < disposeSpace {
 		return false
 	}
 	t := time.NewTimer(min(disposePause, disposeLimit-time.Since(path.since)))

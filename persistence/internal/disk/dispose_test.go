@@ -49,7 +49,7 @@ func TestDisposerTakesItsTime(t *testing.T) {
 	sparseFile(t, first, size)
 	sparseFile(t, second, size)
 	synctest.Test(t, func(t *testing.T) {
-		d := disposerWith(disposeRoom)
+		d := disposerWith(disposeSpace)
 		check(t, d.Dispose(filepath.Dir(first)))
 		check(t, d.Dispose(second))
 		time.Sleep(disposePause / 2)
@@ -75,7 +75,7 @@ func TestDisposerClose(t *testing.T) {
 		sparseFile(t, path, 1000*DisposeBytes)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		d := disposerWith(disposeRoom)
+		d := disposerWith(disposeSpace)
 		check(t, d.Dispose(paths[0]))
 		check(t, d.Dispose(paths[1]))
 		began := time.Now()
@@ -93,11 +93,11 @@ func TestDisposerClose(t *testing.T) {
 	}
 }
 
-// On a disk with little room nothing waits for its deletion.
+// On a disk with little free space nothing waits for its deletion.
 func TestDisposerHurriesWithoutRoom(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		d := disposerWith(disposeRoom - 1)
+		d := disposerWith(disposeSpace - 1)
 		defer d.Close()
 		for i := range 3 {
 			path := filepath.Join(dir, strconv.Itoa(i))
@@ -115,7 +115,7 @@ func TestDisposerHurriesWithoutRoom(t *testing.T) {
 func TestDisposerKeepsUp(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		d := disposerWith(disposeRoom)
+		d := disposerWith(disposeSpace)
 		defer d.Close()
 		const waiting = int(disposeLimit / disposePause)
 		for i := range 3 * waiting {

@@ -62,7 +62,7 @@ func (d Space) GoodFor() time.Duration {
 	return min(max(toFill/2, SpaceAge), maxSpaceAge)
 }
 
-// Reserve returns the bytes to keep free: a segment for each group, room for small files, and one
+// Reserve returns the bytes to keep free: a segment for each group, space for small files, and one
 // more segment, since a truncated segment is deleted only after its successor exists.
 func (d Space) Reserve(groups int) int64 {
 	return int64(groups+1)*int64(d.SegmentSize()) + min(d.Total/smallDiskDivisor, maxSmallBytes)
