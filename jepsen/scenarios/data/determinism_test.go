@@ -93,7 +93,7 @@ func newProgrammer(t *testing.T, c *sim.Cluster, seed uint64) *programmer {
 	}
 	delete(p.missing, "swapdb")  // a cluster always refuses it
 	delete(p.missing, "migrate") // it needs a server outside, which only jepsen/proc has
-	text, err := os.ReadFile("../../fsm/testdata/commands.txt")
+	text, err := os.ReadFile("../../../fsm/testdata/commands.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
