@@ -20,7 +20,7 @@ var stalling = []string{
 	"PACKAGE/github.com/hashicorp/raft", "shardgroup/replica", "shardgroup", "metaraft",
 	"shardgroup/migrate", "shardgroup/verify",
 	"cmd/redoubt-server/node", "metaraft/identity", "metaraft/process", "metaraft/topology",
-	"metaraft/agent", "metaraft/membership",
+	"metaraft/agent", "metaraft/membership", "metaraft/recovery",
 }
 
 // forStalls are the changes that the build needs besides the calls.

@@ -393,7 +393,8 @@ func (n *Nemesis) giveUpReplicas(h int) string {
 	}
 	if !n.await(singleLimit, func() bool {
 		return !slices.ContainsFunc(lost, func(o int) bool {
-			return n.c.Node(o) == nil || n.atHome(o)
+			up := n.c.Node(o) // one that asks to rejoin would take MEET for done
+			return up == nil || len(up.Map().Nodes()) > 1
 		})
 	}) {
 		n.complain("hosts %v do not learn that they are forgotten", lost)
