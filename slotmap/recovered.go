@@ -112,7 +112,9 @@ func (d *draft) recoverGroup(id GroupID, s Survey) {
 	case log.Origin != "":
 		d.beginGeneration(id, log.Origin, s.Cluster, log.Generation)
 	default:
-		g.Generation = log.Generation
+		if g.Generation != log.Generation { // the map's origin and seed are of another one
+			g.Generation, g.Origin, g.Seed = log.Generation, "", ""
+		}
 		for _, e := range log.Skipped {
 			if !slices.Contains(g.Skipped, e) {
 				g.Skipped = append(g.Skipped, e)
