@@ -172,7 +172,7 @@ func (r *recovery) recoverCluster(ctx context.Context, v *survey) (err error) {
 	}
 	for _, n := range v.alive {
 		err = r.carryOut(ctx, v, n)
-		if err == nil || !strings.Contains(err.Error(), "send the command to another") {
+		if !cannotCoordinate(err) {
 			break
 		}
 	}
@@ -180,6 +180,11 @@ func (r *recovery) recoverCluster(ctx context.Context, v *survey) (err error) {
 		r.metadata, r.recovered = false, idsOf(v.members)
 	}
 	return err
+}
+
+// cannotCoordinate reports whether a node has refused to make a plan for the whole cluster.
+func cannotCoordinate(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "send the command to another")
 }
 
 // recoverGroups is step 2.
@@ -193,7 +198,11 @@ func (r *recovery) recoverGroups(ctx context.Context, v *survey, stopped []group
 		}
 		origins = append(origins, origin)
 	}
-	return r.carryOut(ctx, v, origins...)
+	err := r.carryOut(ctx, v, origins...)
+	if cannotCoordinate(err) { // the metadata leader of the survey had just been lost
+		return pending{err}
+	}
+	return err
 }
 
 // carryOut has each origin prepare a plan, shows the plans, asks once, and commits them. Whatever
