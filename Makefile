@@ -12,7 +12,7 @@
 #   soak-stalls: the same while single goroutines stall, for as long.
 #   soak-real: faults by chance for real processes, for as long.
 # make demo: the same faults for a Redis Cluster and for Redoubt, and what each of them loses: jepsen/README.md.
-# make proof: six minutes: faults, the demonstration, and some planted mistakes, for real processes.
+# make proof: three minutes: faults, the demonstration, and some planted mistakes, for real processes.
 # make jepsen SECONDS=600: all faults, one after the other, for real processes; make mutants: whether it would notice mistakes.
 # make apps ROUNDS=1: applications of go-redis, ioredis, BullMQ and others lose each master, in each way; the tests have a short form.
 # make suite UNITS="unit/type/list unit/scripting": Redis' own test suite, against redis-server and Redoubt; all units take half an hour.
@@ -31,6 +31,7 @@ deps: ; @./scripts/deps.sh && ./scripts/apps.sh && ./scripts/newer.sh
 build: ; go build -o bin/ ./cmd/...
 up: build ; ./bin/redoubt-cluster up
 down: build ; ./bin/redoubt-cluster down
+test test-all: export RAPID_SEED ?= 1
 test test-all: build deps ; @$(tier) $@
 lint: ; ./scripts/lint.sh
 # These tests bound allocations, processor time or the stack, all of which the race detector inflates.
