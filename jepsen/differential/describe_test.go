@@ -67,6 +67,10 @@ func ownDirectives() map[string]string {
 		"read-consistency":         "ours",
 		"replica-read-consistency": "ours",
 		"event-loop":               "ours",
+		"standalone-port":          "ours",
+		"standalone-tls-port":      "ours",
+		"standalone-timeout":       "ours",
+		"sentinel-port":            "ours",
 
 		"commandlog-execution-slower-than":  "of Valkey 8.1, as the next ones",
 		"commandlog-slow-execution-max-len": "-",

@@ -39,12 +39,30 @@ const errProtectedMode = "DENIED Redis is running in protected mode because prot
 
 // Serve accepts clients on ln until Close, which closes ln. It returns ErrClosed then, or why
 // accepting failed.
-func (s *Server) Serve(ln net.Listener) error { return s.accept(ln, nil) }
+func (s *Server) Serve(ln net.Listener) error { return s.accept(ln, portKind{}) }
 
 // ServeTLS is Serve for clients that speak TLS. ln itself does not.
-func (s *Server) ServeTLS(ln net.Listener) error { return s.accept(ln, s.certificates.Server()) }
+func (s *Server) ServeTLS(ln net.Listener) error {
+	return s.accept(ln, portKind{tls: s.certificates.Server()})
+}
 
-func (s *Server) accept(ln net.Listener, encrypted *tls.Config) error {
+// ServeStandalone is Serve for the standalone port.
+func (s *Server) ServeStandalone(ln net.Listener) error {
+	return s.accept(ln, portKind{standalone: true})
+}
+
+// ServeStandaloneTLS is ServeTLS for the standalone port.
+func (s *Server) ServeStandaloneTLS(ln net.Listener) error {
+	return s.accept(ln, portKind{standalone: true, tls: s.certificates.Server()})
+}
+
+// portKind is how the clients of a listener are served.
+type portKind struct {
+	tls        *tls.Config // nil: none
+	standalone bool
+}
+
+func (s *Server) accept(ln net.Listener, kind portKind) error {
 	if !s.addListener(ln) {
 		_ = ln.Close()
 		return ErrClosed
@@ -61,7 +79,7 @@ func (s *Server) accept(ln net.Listener, encrypted *tls.Config) error {
 		nc, err := ln.Accept()
 		switch {
 		case err == nil:
-			s.admitClient(nc, encrypted)
+			s.admitClient(nc, kind)
 		case s.clients.closing.Load():
 			return ErrClosed
 		case errors.Is(err, net.ErrClosed):
@@ -103,20 +121,20 @@ func (s *Server) sleep(d time.Duration) {
 }
 
 // admitClient starts a connection or turns it away.
-func (s *Server) admitClient(nc net.Conn, encrypted *tls.Config) {
+func (s *Server) admitClient(nc net.Conn, kind portKind) {
 	s.stats.Connections.Add(1)
 	cfg := s.cfg.Load()
 	switch {
 	case cfg.Network.ProtectedMode && s.users().defaultUser.NeedsNoPassword() &&
 		!isLocal(nc.RemoteAddr()):
-		s.turnAway(nc, errProtectedMode, encrypted != nil)
+		s.turnAway(nc, errProtectedMode, kind.tls != nil)
 		return
 	case s.clientCount() >= cfg.Clients.Max:
-		s.turnAway(nc, errMaxClients, encrypted != nil)
+		s.turnAway(nc, errMaxClients, kind.tls != nil)
 		return
 	}
 	keepAlive(nc, cfg.Network.KeepAlive)
-	if c := s.register(nc, encrypted); c == nil {
+	if c := s.register(nc, kind); c == nil {
 		return
 	} else if c.loop.socket != nil {
 		s.loop.add(c)
@@ -155,7 +173,7 @@ func (s *Server) turnAway(nc net.Conn, text string, speaksTLS bool) {
 
 // register creates and registers a Conn for nc, or returns nil if the server is closed. The
 // connection is counted in s.wg until forget.
-func (s *Server) register(nc net.Conn, encrypted *tls.Config) *Conn {
+func (s *Server) register(nc net.Conn, kind portKind) *Conn {
 	r := &s.clients
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -168,8 +186,9 @@ func (s *Server) register(nc net.Conn, encrypted *tls.Config) *Conn {
 	}
 	r.lastID++
 	c := newConn(s, nc, r.lastID)
-	if encrypted != nil {
-		c.encrypt(encrypted)
+	c.standalone = kind.standalone
+	if kind.tls != nil {
+		c.encrypt(kind.tls)
 	} else if s.loop.serves(nc) {
 		s.loop.join(c)
 	}

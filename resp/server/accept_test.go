@@ -69,7 +69,7 @@ func TestRefusalOnTheTLSPortIsLogged(t *testing.T) {
 		for range 3 {
 			_, far := net.Pipe()
 			remote := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}
-			f.server.admitClient(&addressed{far, remote}, &tls.Config{})
+			f.server.admitClient(&addressed{far, remote}, portKind{tls: &tls.Config{}})
 		}
 		if n := strings.Count(lines.String(), "DENIED"); n != 1 {
 			t.Errorf("%d lines in the log", n)

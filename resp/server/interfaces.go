@@ -53,6 +53,24 @@ type Shard interface {
 	Held() bool
 }
 
+// Proxy runs the ops of standalone ports at the masters of their keys, wherever those are. It waits
+// through failovers and migrations, for standalone-timeout at most.
+type Proxy interface {
+	// Submit answers every op of each request into r.W, in order, reads included, and sets the
+	// offsets of its Places. Then it calls tell[i](nil), from any goroutine, maybe before Submit
+	// returns. It never blocks, keeps neither slice, and keeps nothing of a request once it has told.
+	//
+	// What goes wrong is an error reply in the op's place; r.Refuse is never called. An op whose
+	// keys are in several slots has one of them as its Slot. Ops without keys go to the only group,
+	// or get an error. A request with r.Waiting behaves as at the local group, but never ends by
+	// EndMoved or EndNewTerm.
+	Submit(requests []*fsm.Request, tell []func(err error))
+	// Watch is Shard.Watch at the master of the key. An error has the text that the client sees.
+	Watch(ctx context.Context, database uint32, key []byte) (fsm.Watch, error)
+	// Call runs a named handler at the present master of a group. It may run more than once.
+	Call(ctx context.Context, group slotmap.GroupID, name string, body []byte) ([]byte, error)
+}
+
 // Submitter is the part of a Shard that accepts requests asynchronously.
 type Submitter interface {
 	// Submit is Do for several requests at once, which become one entry if they can. tell[i] is

@@ -52,11 +52,12 @@ const (
 	lastRepliesSeconds     = 60
 )
 
-// Deps are what a Server is made of. All but Dial are required.
+// Deps are what a Server is made of. All but Dial, Time and Proxy are required.
 type Deps struct {
 	Config   *config.Live
 	Topology Topology
 	Shard    Shard
+	Proxy    Proxy // for standalone ports
 	Admin    Admin
 	Inspect  Inspector
 	Peers    Peers
@@ -86,6 +87,7 @@ type Server struct {
 	cfg      *config.Live
 	topology Topology
 	shard    Shard
+	proxy    Proxy
 	loop     *loop // serves connections that need no goroutine
 	hangups  hangups
 	admin    Admin
@@ -162,7 +164,7 @@ func New(d Deps) (*Server, error) {
 	s := &Server{
 		cfg: d.Config, topology: d.Topology, shard: d.Shard, admin: d.Admin, inspect: d.Inspect,
 		log: d.Log, databases: d.Databases, crossSlots: d.CrossSlots, peers: d.Peers,
-		time:   d.Time,
+		time: d.Time, proxy: d.Proxy,
 		events: d.Events, dialer: d.Dial, checks: checks(), stats: &Stats{}, started: time.Now(),
 		ended: make(chan struct{}), handshakes: processors.HalfLong(),
 		syncs: make(permits, maxSyncs), migrations: make(permits, 1), rewriting: make(permits, 1),

@@ -261,11 +261,7 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 	}
 	n.peers.handle(s)
 	n.Goroutines.Go(n.slotsLoop)
-	cfg := n.Config.Load()
-	if err := n.openClientPort(cfg.Network.Port, mapKnown, s.Serve); err != nil {
-		return err
-	}
-	return n.openClientPort(cfg.TLS.Port, mapKnown, s.ServeTLS)
+	return n.openClientPorts(mapKnown)
 }
 
 // slotsLoop lets the frontend look at each newer map: clients may listen to channels of slots that

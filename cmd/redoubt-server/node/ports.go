@@ -19,8 +19,8 @@ import (
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 )
 
-// A node has up to three ports: the bus, and the plain and the TLS port for clients. Package bind
-// decides at which addresses they are open.
+// A node's ports are the bus, the cluster port and the standalone port, those two plain or with
+// TLS, and the Sentinel port. Package bind decides at which addresses they are open.
 
 const maxPort = 65535
 
@@ -44,7 +44,9 @@ func Probe(network bus.Network, c *config.Config) error {
 		return fmt.Errorf("opening the cluster bus (port + 10000, unless cluster-port says where): %w",
 			err)
 	}
-	for _, port := range []int{c.Network.Port, c.TLS.Port} {
+	for _, port := range []int{
+		c.Network.Port, c.TLS.Port, c.Standalone.Port, c.Standalone.TLSPort, c.Standalone.SentinelPort,
+	} {
 		if err := ports.Open(port, try); err != nil {
 			return fmt.Errorf("listening for clients: %w", err)
 		}
@@ -73,6 +75,23 @@ func newPorts(
 		return nil, fmt.Errorf("a name in bind: %w", err)
 	}
 	return ports, nil
+}
+
+// openClientPorts opens the ports that the frontend serves.
+func (n *Node) openClientPorts(ready <-chan struct{}) error {
+	c, s := n.Config.Load(), n.server
+	for _, p := range []struct {
+		port  int
+		serve func(net.Listener) error
+	}{
+		{c.Network.Port, s.Serve}, {c.TLS.Port, s.ServeTLS},
+		{c.Standalone.Port, s.ServeStandalone}, {c.Standalone.TLSPort, s.ServeStandaloneTLS},
+	} {
+		if err := n.openClientPort(p.port, ready, p.serve); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // openClientPort opens a port for clients. They wait in the listener's queue until ready is closed.

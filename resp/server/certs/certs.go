@@ -43,7 +43,7 @@ type Store struct {
 func (s *Store) Load(d *config.TLS) error {
 	var server, client *tls.Config
 	var err error
-	if d.Port != 0 {
+	if d.Port != 0 || d.Serves {
 		if server, err = serverTLS(d); err != nil {
 			return err
 		}

@@ -106,7 +106,7 @@ func (c *Config) Sensitive(name string) bool {
 
 // NeedsCertificates reports whether no client gets in without a certificate.
 func (c *Config) NeedsCertificates() bool {
-	return c.Network.Port == 0 && c.TLS.AuthClients == "yes"
+	return c.Network.Port == 0 && c.Standalone.Port == 0 && c.TLS.AuthClients == "yes"
 }
 
 // Names returns the names of all directives, sorted, without aliases.

@@ -18,7 +18,7 @@ func (c *Config) derive() {
 		Network: c.network(), TLS: c.tls(), Process: c.process(), Clients: c.clients(),
 		Security: c.security(), Memory: c.memory(), Compact: c.compact(),
 		Stream:  Stream{c.int64("stream-node-max-entries"), c.int64("stream-node-max-bytes")},
-		Storage: c.storage(), Cluster: c.cluster(), Raft: c.raft(),
+		Storage: c.storage(), Cluster: c.cluster(), Raft: c.raft(), Standalone: c.standalone(),
 	}
 }
 
@@ -41,6 +41,7 @@ func (c *Config) tls() TLS {
 		ClientKeyPass: c.str("tls-client-key-file-pass"),
 		CACertFile:    c.str("tls-ca-cert-file"), CACertDir: c.str("tls-ca-cert-dir"),
 		Protocols: c.str("tls-protocols"), Sessions: c.bool("tls-session-caching"),
+		Serves: c.int("tls-port") != 0 || c.int("standalone-tls-port") != 0,
 	}
 }
 

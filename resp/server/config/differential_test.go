@@ -25,6 +25,7 @@ func otherDefault() map[string]string {
 func ours() []string {
 	return []string{
 		"read-consistency", "replica-read-consistency", "acl-rescue", "event-loop",
+		"standalone-port", "standalone-tls-port", "standalone-timeout", "sentinel-port",
 		"raft-log-engine", "raft-snapshot-entries", "raft-trailing-entries",
 		"cluster-databases", "cluster-allow-cross-slot", "cluster-slot-stats-enabled",
 		"cluster-slot-migration-bandwidth", "availability-zone",

@@ -99,7 +99,7 @@ func newRegistry() *registry {
 		networkDirectives(), tlsDirectives(), processDirectives(), clientDirectives(),
 		securityDirectives(),
 		memoryDirectives(), storageDirectives(), replicationDirectives(), clusterDirectives(),
-		dataDirectives(), raftDirectives(),
+		dataDirectives(), raftDirectives(), standaloneDirectives(),
 	} {
 		for _, d := range table {
 			r.add(d)

@@ -33,6 +33,7 @@ const (
 	errModule       = refusal("Modules can't be loaded: this server has no module interface")
 	errSentinel     = refusal("sentinel directive while not in sentinel mode")
 	errReplicaOf    = refusal("replicaof directive not allowed in cluster mode")
+	errLoneSentinel = refusal("sentinel-port needs standalone-port or standalone-tls-port")
 	errIncludeDepth = refusal("Too many nested include directives")
 	errNamedClass   = refusal("Classes like [:digit:] are not supported: use a range like [0-9]")
 )

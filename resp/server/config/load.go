@@ -48,7 +48,11 @@ func (l *loader) loadAll(line commandLine) error {
 	if err := l.absoluteDir(); err != nil {
 		return err
 	}
+	l.config.defaultDatabases()
 	l.config.derive()
+	if err := l.config.checkStandalone(); err != nil {
+		return &FileError{Reason: err.Error()}
+	}
 	return nil
 }
 

@@ -32,7 +32,7 @@ var meanings = map[string]string{
 	"cluster-slot-migration-bandwidth": "bytes a second that each migration brings to this node, in " +
 		"pieces of 256 KiB; 0 is no limit",
 
-	"databases": "works in a cluster too; see below",
+	"databases": "works in a cluster too, and is 16 by default with a standalone port; see below",
 	"event-loop": "`no` gives each new plain TCP connection a goroutine, which costs more; " +
 		"it exists for comparison",
 	"raft-log-engine": "`wal` or `boltdb`; a group keeps the engine that it was made with",
@@ -43,6 +43,11 @@ var meanings = map[string]string{
 	"read-consistency":         "`lease` or `quorum`; see below",
 	"replica-read-consistency": "`linearizable` or `stale`; see below",
 	"requirepass":              "password of clients, and of nodes that join",
+
+	"sentinel-port":       "where the node [answers as a Sentinel](one-address.md); 0 is none",
+	"standalone-port":     "where the node is [one standalone Redis](one-address.md); 0 is none",
+	"standalone-timeout":  "milliseconds for which a command on that port waits for a master",
+	"standalone-tls-port": "the standalone port with TLS",
 }
 
 // TestReference fails when the directives in docs/reference.md are not those of the tables.

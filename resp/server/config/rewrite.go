@@ -178,6 +178,8 @@ func (c *Config) linesOf(i int, named bool) []fileLine {
 	case "appendonly", "appendfsync":
 		// Even a default needs its line if it was given: it may override another appendfsync.
 		changed = changed || c.given[i]
+	case "databases": // its default depends on the ports
+		changed = changed || c.Standalone.Open()
 	}
 	return []fileLine{{d.name + " " + d.fileValue(value), changed}}
 }

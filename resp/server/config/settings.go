@@ -19,6 +19,8 @@ type Settings struct {
 	Storage  Storage
 	Cluster  Cluster
 	Raft     Raft
+
+	Standalone Standalone
 }
 
 // Network is where clients connect.
@@ -37,6 +39,7 @@ type Network struct {
 // TLS is the certificates and rules of encrypted connections.
 type TLS struct {
 	Port                          int    // 0: none
+	Serves                        bool   // there is a port with TLS: this one, or a standalone one
 	Cluster                       bool   // MIGRATE speaks TLS
 	AuthClients                   string // no, yes, optional
 	CertFile, KeyFile, KeyPass    string

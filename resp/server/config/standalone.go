@@ -1,0 +1,68 @@
+package config
+
+import (
+	"fmt"
+	"time"
+)
+
+// Bounds of standalone-timeout.
+const (
+	minStandaloneTimeoutMilli = 100
+	maxStandaloneTimeoutMilli = 3_600_000
+)
+
+// standaloneDatabases is the default of databases on a node with a standalone port, as in a
+// standalone Redis.
+const standaloneDatabases = "16"
+
+// Standalone is the ports on which a node is one standalone Redis, backed by the whole cluster.
+type Standalone struct {
+	Port, TLSPort int           // 0: none
+	SentinelPort  int           // 0: none
+	Timeout       time.Duration // how long a command waits for a master
+}
+
+// Open reports whether the node has a standalone port.
+func (s Standalone) Open() bool { return s.Port != 0 || s.TLSPort != 0 }
+
+func standaloneDirectives() []directive {
+	return []directive{
+		integer("standalone-port", "0", 0, maxPort).with(immutable),
+		integer("standalone-tls-port", "0", 0, maxPort).with(immutable),
+		integer("standalone-timeout", "30000", minStandaloneTimeoutMilli, maxStandaloneTimeoutMilli),
+		integer("sentinel-port", "0", 0, maxPort).with(immutable),
+	}
+}
+
+func (c *Config) standalone() Standalone {
+	return Standalone{
+		Port: c.int("standalone-port"), TLSPort: c.int("standalone-tls-port"),
+		SentinelPort: c.int("sentinel-port"),
+		Timeout:      c.span("standalone-timeout", time.Millisecond),
+	}
+}
+
+// defaultDatabases gives a node with a standalone port its databases, unless their number is given.
+func (c *Config) defaultDatabases() {
+	if i, _ := c.reg.find("databases"); !c.given[i] && c.standalone().Open() {
+		c.text[i] = standaloneDatabases
+	}
+}
+
+// checkStandalone returns why the standalone and Sentinel ports cannot be opened, or nil.
+func (c *Config) checkStandalone() error {
+	if c.Standalone.SentinelPort != 0 && !c.Standalone.Open() {
+		return errLoneSentinel
+	}
+	taken := map[int]string{
+		c.Cluster.BusPort: "the cluster bus", c.TLS.Port: "tls-port", c.Network.Port: "port",
+	}
+	for _, name := range []string{"standalone-port", "standalone-tls-port", "sentinel-port"} {
+		port := c.int(name)
+		if other, ok := taken[port]; ok && port != 0 {
+			return fmt.Errorf("%s and %s are both %d: give each a port of its own", name, other, port)
+		}
+		taken[port] = name
+	}
+	return nil
+}
