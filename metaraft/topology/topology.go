@@ -273,7 +273,7 @@ func (t *Topology) Admit(from bus.Identity, ch bus.Channel) error {
 	}
 	node := t.Map().Node(slotmap.NodeID(from.Node))
 	switch {
-	case node == nil && (ch.Kind == bus.KindGroup || ch.Kind == bus.KindWitness):
+	case node == nil && ch.Kind != bus.KindRPC:
 		return errUnlisted
 	case node != nil && node.Incarnation != from.Incarnation:
 		return errUnlisted

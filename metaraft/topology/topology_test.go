@@ -20,9 +20,11 @@ func TestAdmit(t *testing.T) {
 		node, incarnation string
 		admitted          string // the kinds of channels
 	}{
-		{"peer", "2", "mgwr"}, {"peer", "1", "m"}, {"peer", "3", "m"}, {"nobody", "1", "mr"},
+		{"peer", "2", "mgwrt"}, {"peer", "1", "m"}, {"peer", "3", "m"}, {"nobody", "1", "mr"},
 	} {
-		for _, kind := range []byte{bus.KindMeta, bus.KindGroup, bus.KindWitness, bus.KindRPC} {
+		for _, kind := range []byte{
+			bus.KindMeta, bus.KindGroup, bus.KindWitness, bus.KindRPC, bus.KindTunnel,
+		} {
 			err := known.Admit(bus.Identity{Cluster: "c", Node: c.node, Incarnation: c.incarnation},
 				bus.Channel{Kind: kind, Group: "g"})
 			if (err == nil) != strings.ContainsRune(c.admitted, rune(kind)) {

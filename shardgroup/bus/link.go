@@ -23,6 +23,7 @@ type link struct {
 	dialed         string   // outgoing links: the address
 	self           Identity // this node's, when the link was made
 	patient        net.Conn // nil, or reads and writes in place of Conn: see FollowProgress
+	unsent         []byte   // what TryWrite has left for FinishWrite
 
 	// Guarded by bus.mu.
 	info  Link

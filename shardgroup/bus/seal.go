@@ -93,14 +93,18 @@ func (s *sealer) write(w io.Writer, b []byte) (n int, err error) {
 	defer s.mu.Unlock()
 	for n < len(b) && s.err == nil {
 		part := b[n:min(len(b), n+maxRecord)]
-		size := len(part) + s.aead.Overhead()
-		s.buf = binary.BigEndian.AppendUint32(s.buf[:0], uint32(size))
-		s.buf = s.aead.Seal(s.buf, s.nonces.next(), part, nil)
-		if _, s.err = w.Write(s.buf); s.err == nil {
+		if _, s.err = w.Write(s.record(part)); s.err == nil {
 			n += len(part)
 		}
 	}
 	return n, s.err
+}
+
+// record returns the next record, which is valid until the next call.
+func (s *sealer) record(plain []byte) []byte {
+	s.buf = binary.BigEndian.AppendUint32(s.buf[:0], uint32(len(plain)+s.aead.Overhead()))
+	s.buf = s.aead.Seal(s.buf, s.nonces.next(), plain, nil)
+	return s.buf
 }
 
 // opener decrypts incoming records. It keeps a partly received record if a Read times out.
@@ -136,6 +140,15 @@ func (o *opener) read(r io.Reader, b []byte) (int, error) {
 	n := copy(b, o.plain)
 	o.plain = o.plain[n:]
 	return n, nil
+}
+
+// buffered reports whether read would return without waiting.
+func (o *opener) buffered() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	waiting := o.buf[o.start:o.end]
+	return len(o.plain) > 0 || len(waiting) >= recordHead &&
+		uint64(len(waiting)-recordHead) >= uint64(binary.BigEndian.Uint32(waiting))
 }
 
 // open decrypts the next record if it is complete, and otherwise makes room for the rest of it.

@@ -30,6 +30,7 @@ type transfer struct {
 	n    int
 	err  error
 	step func(fd uintptr) (done bool)
+	try  func(fd uintptr) (done bool) // a step after which RawConn does not wait
 }
 
 // preferPublic is IPV6_PREFER_SRC_PUBLIC of RFC 5014.
@@ -59,6 +60,7 @@ func quietConn(c net.Conn) net.Conn {
 	q := &tcpConn{TCPConn: tcp, raw: raw}
 	q.in.trap, q.out.trap = syscall.SYS_READ, syscall.SYS_WRITE
 	q.in.step, q.out.step = q.in.once, q.out.once
+	q.out.try = func(fd uintptr) bool { q.out.once(fd); return true }
 	return q
 }
 
@@ -121,6 +123,17 @@ func (c *tcpConn) Write(b []byte) (written int, err error) {
 		written += t.n
 	}
 	return written, nil
+}
+
+// writeSome writes what the socket takes without waiting. It leaves errors to the next Write.
+func (c *tcpConn) writeSome(b []byte) int {
+	t := &c.out
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.b, t.n = b, 0
+	_ = c.raw.Write(t.try)
+	t.b = nil
+	return t.n
 }
 
 // WriteProgress returns when the kernel last sent data or got an acknowledgement, whichever was

@@ -151,6 +151,7 @@ const (
 	KindGroup   byte = 'g' // a data group; Channel.Group names it
 	KindWitness byte = 'w' // the witness of a data group, which is a server of its own
 	KindRPC     byte = 'r' // calls
+	KindTunnel  byte = 't' // forwarded commands (package tunnel)
 )
 
 // Channel is what a connection is for.
