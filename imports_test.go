@@ -32,6 +32,7 @@ func rules() map[string][]string {
 		"persistence/rdb":    {"persistence/layout"},
 		"shardgroup/bus":     {"slotmap"},
 		"shardgroup/replica": {"persistence", "shardgroup/bus"},
+		"shardgroup/tunnel":  {"shardgroup/bus"},
 		"shardgroup/verify":  {"shardgroup/bus", "fsm", "slotmap"},
 		"shardgroup/migrate": {"shardgroup/bus", "fsm", "persistence", "slotmap"},
 		"shardgroup/plan":    {"shardgroup/replica", "slotmap"},
