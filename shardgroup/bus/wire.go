@@ -105,6 +105,17 @@ func decodePreamble(b []byte) (*preamble, error) {
 	return h, d.err
 }
 
+// ChannelOf returns what a connection is for, given its caller's first write. Simulated networks
+// aim their faults by it.
+func ChannelOf(first []byte) (ch Channel, ok bool) {
+	_, body, err := readMessage(bytes.NewReader(first), msgPreamble)
+	if err != nil {
+		return Channel{}, false
+	}
+	h, err := decodePreamble(body)
+	return h.channel, err == nil
+}
+
 // verdict is the callee's answer: accepted when code is empty.
 type verdict struct {
 	code, msg string

@@ -251,3 +251,29 @@ func TestDeadlineWakesReader(t *testing.T) {
 		}
 	})
 }
+
+func TestFaultsOfOneConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := memnet.New()
+		near, far := pairOf(t, n)
+		otherNear, otherFar := pairOf(t, n)
+		send(t, near, "this")
+		send(t, otherNear, "other")
+		found := n.Dialed("a", "b", func(first []byte) bool { return string(first) == "this" })
+		if len(found) != 1 {
+			t.Fatalf("found %d connections", len(found))
+		}
+		found[0].Stall(false, true)
+		expect(t, far, "this")
+		send(t, far, "reply")
+		expectNothing(t, near, time.Second)
+		_ = near.SetReadDeadline(time.Time{})
+		found[0].Stall(false, false)
+		expect(t, near, "reply")
+		found[0].Reset()
+		if _, err := far.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNABORTED) {
+			t.Errorf("after the reset: %v", err)
+		}
+		expect(t, otherFar, "other")
+	})
+}

@@ -30,6 +30,8 @@ type pipe struct {
 	finished bool      // the other end's close has been read
 	sending  time.Time // until when a narrow link carries what this end has written
 	lostAt   string    // an address of this end's host, if that crashed and sent no reset
+	opening  []byte    // the beginning of this end's first write
+	stalled  bool      // nothing arrives at this end: see Conn.Stall
 }
 
 // side is the wait state of a pipe's readers, or of its writers.
@@ -57,7 +59,7 @@ func (p *pipe) RemoteAddr() net.Addr { return p.other.addr }
 // arrived reports whether a segment of this connection is here, and if not, when
 // it may be (zero: only after a heal).
 func (p *pipe) arrived(s segment) (bool, time.Time) {
-	if s.large && p.in.mtu > 0 || p.lostAt != "" {
+	if s.large && p.in.mtu > 0 || p.lostAt != "" || p.stalled {
 		return false, time.Time{}
 	}
 	if p.in.cut {
@@ -127,6 +129,9 @@ func (p *pipe) take(b []byte) int {
 func (p *pipe) Write(b []byte) (int, error) {
 	p.net.mu.Lock()
 	defer p.net.mu.Unlock()
+	if p.opening == nil {
+		p.opening = slices.Clone(b[:min(len(b), maxOpening)])
+	}
 	n := 0
 	for {
 		switch {
