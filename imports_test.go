@@ -18,7 +18,7 @@ var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential
 	"resp/server/bind", "jepsen/tier",
 	"jepsen/scenarios/data", "jepsen/scenarios/failover", "jepsen/scenarios/membership",
 	"jepsen/scenarios/network", "jepsen/scenarios/recovery", "jepsen/scenarios/security",
-	"jepsen/scenarios/slots", "jepsen/scenarios/storage"}
+	"jepsen/scenarios/slots", "jepsen/scenarios/standalone", "jepsen/scenarios/storage"}
 
 // rules name, per package, what it may import of this module; "..." ends a prefix.
 func rules() map[string][]string {
@@ -94,7 +94,7 @@ func rules() map[string][]string {
 		"jepsen/formats":          {"resp/client"},
 		"jepsen/redis":            {"cmd/form", "resp/client", "jepsen/tier"},
 		"jepsen/tier/runner":      {"jepsen/tier"},
-		"jepsen/proc":             {"resp/client"},
+		"jepsen/proc":             {"cmd/form", "resp/client"},
 		"jepsen/differential":     {},
 		"jepsen/differential/gen": {"jepsen/differential/reply"},
 		"jepsen/sim":              {"..."},

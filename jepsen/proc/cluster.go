@@ -21,6 +21,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/form"
 	"github.com/redoubtdb/redoubt/resp/client"
 )
 
@@ -43,6 +44,8 @@ type Cluster struct {
 	// Grouped gives each node a process group, which Signal reaches as a whole: redis-server writes
 	// snapshots in a child, which would go on alone. It is set before any node is started.
 	Grouped bool
+	// Standalone and Sentinel open those ports on nodes that are started from now on.
+	Standalone, Sentinel bool
 }
 
 // process is one node: its port and files outlive the process.
@@ -183,7 +186,7 @@ func (c *Cluster) Launch(i int) error {
 	args = append(args, "--port", strconv.Itoa(cmp.Or(p.own, p.port)), "--cluster-enabled", "yes",
 		"--enable-debug-command", "yes",
 		"--cluster-config-file", filepath.Base(c.ConfigFile(i)))
-	args = append(args, p.args...)
+	args = slices.Concat(args, c.furtherPorts(i), p.args)
 	p.cmd = exec.Command(c.server, args...)
 	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = p.dir, log, log
 	p.cmd.SysProcAttr = cmp.Or(endsWithUs(), &syscall.SysProcAttr{})
@@ -316,8 +319,10 @@ func Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // Call runs one command on node i.
-func (c *Cluster) Call(i int, words ...string) client.Reply {
-	conn, err := client.Open(context.Background(), Dial, c.Addr(i), 15*time.Second)
+func (c *Cluster) Call(i int, words ...string) client.Reply { return call(c.Addr(i), words) }
+
+func call(addr string, words []string) client.Reply {
+	conn, err := client.Open(context.Background(), Dial, addr, 15*time.Second)
 	if err != nil {
 		return client.Reply{Outcome: client.Failed, Err: err}
 	}
@@ -377,6 +382,37 @@ func (c *Cluster) Form(replicas int) error {
 	out, err := c.CLI(append(args, "--cluster-replicas", strconv.Itoa(replicas), "--cluster-yes")...)
 	if err != nil {
 		return fmt.Errorf("redis-cli --cluster create: %w\n%s", err, out)
+	}
+	return c.Settle(time.Minute)
+}
+
+// FormGroups is Form for any number of masters, without redis-cli. The first nodes become the
+// masters, the others their replicas in turn.
+func (c *Cluster) FormGroups(masters int) error {
+	for i := range c.nodes {
+		if err := c.Launch(i); err != nil {
+			return err
+		}
+	}
+	for i := range c.nodes {
+		if err := c.AwaitPing(i, 20*time.Second); err != nil {
+			return err
+		}
+	}
+	plan := form.Plan{
+		Nodes: c.Len(), Masters: masters,
+		Call: func(i int, words ...string) (string, error) {
+			r := c.Call(i, words...)
+			return r.Value.String(), r.Err
+		},
+		Address: func(i int) []string { return []string{c.nodes[i].host, strconv.Itoa(c.Port(i))} },
+		Await: func(_ int, f func() error) (err error) {
+			Until(time.Minute, func() bool { err = f(); return err == nil })
+			return err
+		},
+	}
+	if err := plan.Make(); err != nil {
+		return fmt.Errorf("forming the cluster: %w", err)
 	}
 	return c.Settle(time.Minute)
 }

@@ -2,12 +2,9 @@ package proc
 
 import (
 	"math/rand/v2"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/redoubtdb/redoubt/cmd/form"
 )
 
 // TestHostile does to processes what an unkind machine or a hurried operator does, each scenario
@@ -40,23 +37,9 @@ func oneGroup(t *testing.T, server string, n int, args ...string) *Cluster {
 // formOneGroup starts all nodes and makes them the members of one group, which owns all slots.
 func formOneGroup(t *testing.T, c *Cluster) {
 	t.Helper()
-	startAll(t, c)
-	plan := form.Plan{
-		Nodes: c.Len(), Masters: 1, NoEpochs: true,
-		Call: func(i int, words ...string) (string, error) {
-			r := c.Call(i, words...)
-			return r.Value.String(), r.Err
-		},
-		Address: func(i int) []string { return []string{"127.0.0.1", strconv.Itoa(c.Port(i))} },
-		Await: func(_ int, f func() error) (err error) {
-			Until(20*time.Second, func() bool { err = f(); return err == nil })
-			return err
-		},
+	if err := c.FormGroups(1); err != nil {
+		t.Fatal(err)
 	}
-	if err := plan.Make(); err != nil {
-		t.Fatalf("forming the group: %v", err)
-	}
-	settle(t, c)
 }
 
 // master is a node that says it is one, -1 if none does. Nodes that do not answer are not asked

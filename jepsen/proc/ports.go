@@ -10,12 +10,14 @@ import (
 // Client ports are sought from here on, so that they and their bus ports lie below the
 // ports which the system gives to outgoing connections.
 const (
-	busPortOffset = 10000
-	firstPort     = 20000
-	portRange     = 2700
+	standalonePortOffset = 3000
+	sentinelPortOffset   = 6000
+	busPortOffset        = 10000
+	firstPort            = 20000
+	portRange            = 2700
 )
 
-// ports are client ports that are free together with their bus ports. The UDP socket of
+// ports are client ports that are free together with their other ports. The UDP socket of
 // the same number, held until release, keeps other test processes from taking them too.
 type ports struct {
 	numbers []int
@@ -50,7 +52,8 @@ func (p *ports) claim(port int) bool {
 	if err != nil {
 		return false
 	}
-	if !free(port) || !free(port+busPortOffset) {
+	if !free(port) || !free(port+busPortOffset) || !free(port+standalonePortOffset) ||
+		!free(port+sentinelPortOffset) {
 		_ = claim.Close()
 		return false
 	}

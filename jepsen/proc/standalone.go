@@ -1,0 +1,38 @@
+package proc
+
+import (
+	"cmp"
+	"net"
+	"strconv"
+
+	"github.com/redoubtdb/redoubt/resp/client"
+)
+
+// StandaloneAddr is the address of node i's standalone port (Cluster.Standalone). No proxy of a
+// Network stands before it.
+func (c *Cluster) StandaloneAddr(i int) string {
+	return net.JoinHostPort(c.nodes[i].host, c.nodes[i].portAt(standalonePortOffset))
+}
+
+// SentinelAddr is the same for its Sentinel port (Cluster.Sentinel).
+func (c *Cluster) SentinelAddr(i int) string {
+	return net.JoinHostPort(c.nodes[i].host, c.nodes[i].portAt(sentinelPortOffset))
+}
+
+// CallStandalone runs one command on the standalone port of node i.
+func (c *Cluster) CallStandalone(i int, words ...string) client.Reply {
+	return call(c.StandaloneAddr(i), words)
+}
+
+// furtherPorts returns the directives that open those ports on node i.
+func (c *Cluster) furtherPorts(i int) (args []string) {
+	if c.Standalone {
+		args = append(args, "--standalone-port", c.nodes[i].portAt(standalonePortOffset))
+	}
+	if c.Sentinel {
+		args = append(args, "--sentinel-port", c.nodes[i].portAt(sentinelPortOffset))
+	}
+	return args
+}
+
+func (p *process) portAt(offset int) string { return strconv.Itoa(cmp.Or(p.own, p.port) + offset) }
