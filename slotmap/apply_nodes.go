@@ -73,6 +73,7 @@ func (d *draft) taken(ranges []Range) []Range {
 // admit adds the joiner, its group and its slots.
 func (d *draft) admit(n Node, j Joiner) {
 	n.Group, n.Failed, n.Leaving = j.Group.ID, false, false
+	n.Access = d.AllowedAccess(n.Access)
 	d.insertNode(&n)
 	d.admitGroup(n.ID, j)
 	for i := range SlotsOf(j.Slots) {
@@ -289,7 +290,7 @@ func applySetAddress(d *draft, c Change) error {
 	to.AnnounceHost, to.AnnouncePort = from.AnnounceHost, from.AnnouncePort
 	to.AnnounceBusPort = from.AnnounceBusPort
 	to.PlainPort, to.TLSPort = from.PlainPort, from.TLSPort
-	to.Zone, to.Moved = from.Zone, from.Moved
+	to.Access, to.Zone, to.Moved = d.AllowedAccess(from.Access), from.Zone, from.Moved
 	return nil
 }
 

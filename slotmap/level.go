@@ -52,6 +52,7 @@ const (
 	//   - The map remembers removed nodes, and AddNode refuses them without Change.Again.
 	//   - A map lists the clusters that it succeeds (Recovered), and a config file may have a seal.
 	//   - Recoveries of one group: Group.Recovery, Group.Seed, and their three kinds of changes.
+	//   - Node.Access: client addresses, and the standalone and Sentinel ports.
 	LevelThird Level = 3
 
 	// BaseLevel is known to every build that can run beside this one, so what it adds is written

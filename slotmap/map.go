@@ -43,6 +43,7 @@ func NewMap(clusterID string, n Node, g Group) *Map {
 	}
 	m := &Map{ClusterID: clusterID, Version: 1, Epoch: g.Epoch, Level: BaseLevel,
 		nodes: []*Node{&n}, groups: []*Group{&g}}
+	n.Access = m.AllowedAccess(n.Access)
 	m.index = m.makeIndex()
 	return m
 }

@@ -36,6 +36,9 @@ type Node struct {
 	PlainPort int `json:"plain_port,omitempty"`
 	TLSPort   int `json:"tls_port,omitempty"`
 
+	// Access is the node's client address, and its standalone and Sentinel ports.
+	Access Access `json:"access,omitzero"`
+
 	// Zone is the node's availability zone, "" if none is configured.
 	Zone string `json:"zone,omitempty"`
 
@@ -122,7 +125,7 @@ func (n *Node) BusAddr() string {
 	return net.JoinHostPort(n.ClientHost(), strconv.Itoa(port))
 }
 
-// ClientHost is the host that clients are told.
+// ClientHost is the host that nodes and clients are told, but see AddrFor.
 func (n *Node) ClientHost() string {
 	if n.AnnounceHost != "" {
 		return n.AnnounceHost
@@ -130,7 +133,7 @@ func (n *Node) ClientHost() string {
 	return n.Host
 }
 
-// ClientPort is the port that clients are told.
+// ClientPort is the port that clients are told, but see AddrFor.
 func (n *Node) ClientPort() int {
 	if n.AnnouncePort != 0 {
 		return n.AnnouncePort
@@ -165,7 +168,7 @@ func (n *Node) SameAddress(o *Node) bool {
 	return n.Host == o.Host && n.Port == o.Port && n.BusPort == o.BusPort &&
 		n.AnnounceHost == o.AnnounceHost && n.AnnouncePort == o.AnnouncePort &&
 		n.AnnounceBusPort == o.AnnounceBusPort && n.Hostname == o.Hostname && n.Zone == o.Zone &&
-		n.PlainPort == o.PlainPort && n.TLSPort == o.TLSPort
+		n.PlainPort == o.PlainPort && n.TLSPort == o.TLSPort && n.Access == o.Access
 }
 
 // Group is one Raft group of data: a master and its replicas. Groups inside a Map are never

@@ -122,7 +122,16 @@ func (v *Addresses) Self() slotmap.Node {
 	if plain, tls := v.Config.Load().ClientPorts(a); tls != 0 {
 		n.PlainPort, n.TLSPort = plain, tls
 	}
+	n.Access = v.topology.Map().AllowedAccess(access(a, v.Config.Load().Standalone))
 	return n
+}
+
+// access is what only clients need to know of this node.
+func access(a config.Announce, s config.Standalone) slotmap.Access {
+	return slotmap.Access{
+		IPv4: a.Client.IPv4, IPv6: a.Client.IPv6, Port: a.Client.Port, TLSPort: a.Client.TLSPort,
+		StandalonePort: s.Port, StandaloneTLSPort: s.TLSPort, SentinelPort: s.SentinelPort,
+	}
 }
 
 // Newest is a node of the map with the newest address known.

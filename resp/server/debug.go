@@ -128,7 +128,7 @@ func debugKeys(s *Server, c *Conn, spec *command.Spec, args [][]byte, w *resp.Wr
 	op := fsm.Op{Spec: spec, Args: args, Slot: fsm.NoSlot, Database: c.session.database}
 	err := s.shard.Read(c.Context(), &op, w, ReadOptions{Replica: !s.shard.Leading()})
 	if err != nil {
-		w.Error(s.redirect(&op, asker{readonly: true}))
+		w.Error(s.redirect(&op, asker{readonly: true, caller: &c.caller}))
 	}
 }
 
@@ -267,7 +267,7 @@ func (p *populator) commit() {
 			}
 		}
 	case errors.Is(err, ErrNotRun):
-		p.problem = p.s.redirect(&p.ops[0], asker{})
+		p.problem = p.s.redirect(&p.ops[0], asker{caller: &p.c.caller})
 	case errors.Is(err, ErrBusy):
 		p.problem = resp.ErrBusyScript
 	case errors.Is(err, ErrNoSpace):

@@ -238,7 +238,7 @@ func clusterCommands() []front {
 	var subs []front
 	for _, sub := range cluster.Commands() {
 		run := func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
-			sub.Run(s.cluster.For(c.session.database, c.tls != nil), c.Context(), args, w)
+			sub.Run(s.cluster.For(c.session.database, c.caller), c.Context(), args, w)
 		}
 		looks := !sub.Pure && !sub.Spec.Flags.Has(command.Admin) // may scan the map or many keys
 		f := front{spec: sub.Spec, pure: sub.Pure, run: run, computes: looks}

@@ -16,6 +16,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -114,7 +115,7 @@ func prepareRestoreAsking(c *Conn, q *call) string {
 type migration struct {
 	srv      *Server
 	from     uint32 // the client's database
-	tls      bool   // the client speaks TLS
+	caller   cluster.Caller
 	host     string
 	port     string
 	database int64 // at the target
@@ -194,7 +195,7 @@ func migrate(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		w.Error(text)
 		return
 	}
-	m.srv, m.from, m.tls = s, c.session.database, c.tls != nil
+	m.srv, m.from, m.caller = s, c.session.database, c.caller
 	run := func(ctx context.Context) func(*resp.Writer) {
 		found, text := m.run(ctx)
 		return func(w *resp.Writer) {
@@ -303,7 +304,7 @@ func (m *migration) moveSlots(ctx context.Context, to *slotmap.Node) (found bool
 func (m *migration) moveAll(ctx context.Context, slot uint16, to *slotmap.Node) (text string) {
 	ctx, cancel := context.WithTimeout(ctx, m.limit)
 	defer cancel()
-	switch err := m.srv.cluster.Migrate(ctx, slot, to); {
+	switch err := m.srv.cluster.For(m.from, m.caller).Migrate(ctx, slot, to); {
 	case err == nil:
 		return ""
 	case ctx.Err() != nil: // the migration goes on
@@ -422,7 +423,7 @@ func (m *migration) refused(key []byte) string {
 	if m.begun { // a redirection would say that nothing was done
 		return errMigrateKept
 	}
-	return m.srv.redirect(&fsm.Op{Slot: int32(slotmap.KeySlot(key))}, asker{tls: m.tls})
+	return m.srv.redirect(&fsm.Op{Slot: int32(slotmap.KeySlot(key))}, asker{caller: &m.caller})
 }
 
 // remove deletes the keys that have not changed since they were read, and returns the others. text

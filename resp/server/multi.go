@@ -465,7 +465,7 @@ func (tx *transaction) watchKey(key []byte) (text string) {
 	}
 	if err != nil {
 		return c.srv.redirect(&fsm.Op{Spec: c.call.spec, Slot: c.call.slot},
-			asker{tls: c.tls != nil})
+			asker{caller: &c.caller})
 	}
 	note.Key = slices.Clone(key)
 	if tx.watched == nil {

@@ -20,11 +20,11 @@ import (
 
 // asker is what routing needs to know of a client.
 type asker struct {
-	readonly bool // it has sent READONLY
-	tls      bool // it uses TLS, so redirections name TLS ports
+	readonly bool            // it has sent READONLY
+	caller   *cluster.Caller // decides which addresses redirections name
 }
 
-func (c *Conn) asker() asker { return asker{readonly: c.session.readonly, tls: c.tls != nil} }
+func (c *Conn) asker() asker { return asker{readonly: c.session.readonly, caller: &c.caller} }
 
 // routeQuery is what routing needs to know of a command with keys.
 type routeQuery struct {
@@ -177,8 +177,8 @@ func (v *routes) moved(q routeQuery, leader slotmap.NodeID, cfg *config.Cluster)
 	case leader == v.self:
 		return resp.ErrTryAgain // elected, and not ready yet
 	}
-	host := cluster.Endpoint(n, cfg.EndpointType)
-	return fmt.Sprintf(resp.ErrMovedF, q.slot, host, n.ClientPortFor(q.tls))
+	ip, port := n.AddrFor(q.caller.Client(cfg), slotmap.ClusterPort)
+	return fmt.Sprintf(resp.ErrMovedF, q.slot, cluster.Endpoint(n, ip, cfg.EndpointType), port)
 }
 
 // redirect returns the error for an op that certainly did not run here: where it belongs by now, or

@@ -40,7 +40,7 @@ type encryption struct {
 func (c *Conn) encrypt(cfg *tls.Config) {
 	e := &encryption{Conn: c.nc, owner: c, sealed: &resp.Writer{}}
 	e.tls = tls.Server(e, cfg)
-	c.tls, c.nc = e, e.tls
+	c.tls, c.nc, c.caller.TLS = e, e.tls, true
 }
 
 // handshake runs the handshake. Its last messages are sent by the next read or reply.

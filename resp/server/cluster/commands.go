@@ -18,7 +18,7 @@ type Handler struct {
 	open     *openSlots
 	sending  *sending
 	database uint32 // of the client
-	tls      bool   // the client uses TLS
+	caller   Caller
 }
 
 // New makes a Handler.
@@ -28,13 +28,10 @@ func New(d Deps) *Handler {
 	}
 }
 
-// For returns a Handler for a client that has selected a database, and speaks TLS or does not.
-func (h *Handler) For(database uint32, tls bool) *Handler {
-	if database == h.database && tls == h.tls {
-		return h
-	}
+// For returns a Handler for a client that has selected a database.
+func (h *Handler) For(database uint32, caller Caller) *Handler {
 	other := *h
-	other.database, other.tls = database, tls
+	other.database, other.caller = database, caller
 	return &other
 }
 

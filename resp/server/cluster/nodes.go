@@ -65,7 +65,7 @@ func (v *view) nodesText() string {
 // all in one line.
 func (v *view) nodeLine(n *slotmap.Node) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s %s:%d@%d", n.ID, n.ClientHost(), v.port(n), n.ClientBusPort())
+	fmt.Fprintf(&b, "%s %s:%d@%d", n.ID, v.ip(n), v.port(n), n.ClientBusPort())
 	if n.Hostname != "" {
 		b.WriteString("," + n.Hostname)
 	}
@@ -224,7 +224,7 @@ func (v *view) writeSlotNode(w *resp.Writer, n *slotmap.Node) {
 	case v.endpoints == endpointUnknown:
 		w.Null()
 	default:
-		w.BulkString(Endpoint(n, v.endpoints))
+		w.BulkString(v.endpoint(n))
 	}
 	w.Int(int64(v.port(n)))
 	w.BulkString(string(n.ID))
@@ -246,7 +246,7 @@ const (
 func (v *view) metadata(n *slotmap.Node) [][2]string {
 	var out [][2]string
 	if v.endpoints != endpointIP {
-		out = append(out, [2]string{"ip", n.ClientHost()})
+		out = append(out, [2]string{"ip", v.ip(n)})
 	}
 	if v.endpoints != endpointHostname && n.Hostname != "" {
 		out = append(out, [2]string{"hostname", n.Hostname})
@@ -308,11 +308,11 @@ func (v *view) writeShardNode(w *resp.Writer, n *slotmap.Node) {
 		w.BulkString("tls-port")
 		w.Int(int64(v.unlessDisplaced(n, tls)))
 	}
-	w.Pair("ip", n.ClientHost())
+	w.Pair("ip", v.ip(n))
 	if v.isDisplaced(n) {
 		w.Pair("endpoint", unknownHost)
 	} else {
-		w.Pair("endpoint", Endpoint(n, v.endpoints))
+		w.Pair("endpoint", v.endpoint(n))
 	}
 	if n.Hostname != "" {
 		w.Pair("hostname", n.Hostname)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -388,9 +387,7 @@ func (h *Handler) awaitArrival(ctx context.Context, slot uint16, id string) erro
 // A dead node keeps its address until it is forgotten, and another one may have that by now.
 func (h *Handler) NodeAt(host, port string) (found *slotmap.Node) {
 	for _, n := range h.node.Topology.Map().Nodes() {
-		has := port == strconv.Itoa(n.ClientPortFor(false)) ||
-			port == strconv.Itoa(n.ClientPortFor(true))
-		if has && (n.ClientHost() == host || n.Hostname == host) && (found == nil || found.Failed) {
+		if hasAddress(n, host, port) && (found == nil || found.Failed) {
 			found = n
 		}
 	}
@@ -427,7 +424,7 @@ func (h *Handler) Migrate(ctx context.Context, slot uint16, to *slotmap.Node) er
 		// In Redis a target that is not IMPORTING the slot answers MOVED.
 		owner := v.Node(v.self)
 		return fmt.Errorf("ERR Target instance replied with error: "+resp.ErrMovedF,
-			slot, Endpoint(owner, v.endpoints), v.port(owner))
+			slot, v.endpoint(owner), v.port(owner))
 	}
 	if err := h.send(ctx, slot, to.Group, gatherTime); err != nil {
 		return refusal(errorText(err))

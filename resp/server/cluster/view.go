@@ -22,8 +22,10 @@ type view struct {
 	zone      string // from self's config: the map of a single node may lack it
 	plainPort int    // from self's config; set only if there is a TLS port
 	tlsPort   int    // of self, 0: there is none
-	tls       bool   // the client speaks TLS
-	now       time.Time
+	// from self's config: the map has it only from slotmap.LevelThird on
+	clientAddress config.ClientAddress
+	client        slotmap.Client // who asks
+	now           time.Time
 	// since a node last answered, as far as this node knows
 	heard   map[slotmap.NodeID]time.Duration
 	offsets map[slotmap.NodeID]uint64 // replication offsets, as far as this node knows
@@ -35,9 +37,11 @@ type view struct {
 
 // glance returns a partial view that suffices for roles and owners. It is cheaper than view.
 func (h *Handler) glance() *view {
+	cfg := &h.node.Config.Load().Cluster
 	return &view{
 		Map: h.node.Topology.Map(), self: h.node.Topology.Self(), leader: h.node.Group.Leader(),
-		endpoints: h.node.Config.Load().Cluster.EndpointType, now: time.Now(), tls: h.tls,
+		endpoints: cfg.EndpointType, now: time.Now(), client: h.caller.Client(cfg),
+		clientAddress: cfg.Announce.Client,
 	}
 }
 
@@ -117,7 +121,7 @@ func (v *view) isMaster(n *slotmap.Node) bool { return v.masterOf(n) == n.ID }
 // port is the port of a node that the client is told.
 func (v *view) port(n *slotmap.Node) int {
 	plain, tls := v.ports(n)
-	if v.tls && tls != 0 || plain == 0 {
+	if v.client.TLS && tls != 0 || plain == 0 {
 		return v.unlessDisplaced(n, tls)
 	}
 	return v.unlessDisplaced(n, plain)
@@ -132,9 +136,11 @@ func (v *view) addressReused(n *slotmap.Node) bool {
 	if !n.Failed || n.ID == v.self || v.isMaster(n) && v.Count(n.Group) > 0 {
 		return false
 	}
+	host, port := n.AddrFor(v.client, slotmap.ClusterPort)
 	return slices.ContainsFunc(v.Nodes(), func(o *slotmap.Node) bool {
-		sameHost := o.ClientHost() == n.ClientHost() || n.Hostname != "" && o.Hostname == n.Hostname
-		return !o.Failed && sameHost && o.ClientPortFor(v.tls) == n.ClientPortFor(v.tls)
+		otherHost, otherPort := o.AddrFor(v.client, slotmap.ClusterPort)
+		sameHost := otherHost == host || n.Hostname != "" && o.Hostname == n.Hostname
+		return !o.Failed && sameHost && otherPort == port
 	})
 }
 
@@ -148,16 +154,42 @@ func (v *view) unlessDisplaced(n *slotmap.Node, port int) int {
 	return port
 }
 
-// ports returns a node's plain and TLS client ports, 0 for none. If the map has neither, the node's
-// ClientPort counts as the plain port.
-func (v *view) ports(n *slotmap.Node) (plain, tls int) {
-	switch {
-	case n.ID == v.self && v.tlsPort != 0:
-		return v.plainPort, v.tlsPort
-	case n.PlainPort != 0 || n.TLSPort != 0:
-		return n.PlainPort, n.TLSPort
+// current returns a node of the map; for self, a copy with the ports and the client address of its
+// configuration, which the map may lack.
+func (v *view) current(n *slotmap.Node) *slotmap.Node {
+	if n.ID != v.self {
+		return n
 	}
-	return n.ClientPort(), 0
+	me, a := *n, v.clientAddress
+	me.Access = slotmap.Access{IPv4: a.IPv4, IPv6: a.IPv6, Port: a.Port, TLSPort: a.TLSPort}
+	if v.tlsPort != 0 {
+		me.PlainPort, me.TLSPort = v.plainPort, v.tlsPort
+	}
+	return &me
+}
+
+// ip is the address of a node that the client is told.
+func (v *view) ip(n *slotmap.Node) string {
+	ip, _ := v.current(n).AddrFor(v.client, slotmap.ClusterPort)
+	return ip
+}
+
+// endpoint is Endpoint for the client.
+func (v *view) endpoint(n *slotmap.Node) string { return Endpoint(n, v.ip(n), v.endpoints) }
+
+// ports returns the plain and TLS ports of a node that the client is told, 0 for none. If the map
+// has neither, the node's ClientPort counts as the plain port.
+func (v *view) ports(n *slotmap.Node) (plain, tls int) {
+	n, client := v.current(n), v.client
+	if n.PlainPort != 0 || n.TLSPort == 0 {
+		client.TLS = false
+		_, plain = n.AddrFor(client, slotmap.ClusterPort)
+	}
+	if n.TLSPort != 0 {
+		client.TLS = true
+		_, tls = n.AddrFor(client, slotmap.ClusterPort)
+	}
+	return plain, tls
 }
 
 // visible reports whether a node is shown at all. One that is being forgotten is not, as if FORGET
@@ -226,9 +258,9 @@ func Incomplete(m *slotmap.Map, cfg *config.Cluster) bool {
 // unknownHost is the endpoint of a node to which clients cannot connect.
 const unknownHost = "?"
 
-// Endpoint is the host of a node that clients are told. Empty means: the one the client is
-// connected to.
-func Endpoint(n *slotmap.Node, endpointType string) string {
+// Endpoint is the host of a node that a client is told, for which the node has the address ip.
+// Empty means: the one the client is connected to.
+func Endpoint(n *slotmap.Node, ip, endpointType string) string {
 	switch endpointType {
 	case endpointHostname:
 		if n.Hostname == "" {
@@ -238,5 +270,5 @@ func Endpoint(n *slotmap.Node, endpointType string) string {
 	case endpointUnknown:
 		return ""
 	}
-	return n.ClientHost()
+	return ip
 }

@@ -148,6 +148,7 @@ func (c *Config) cluster() Cluster {
 			Host: c.str("cluster-announce-ip"), Hostname: c.str("cluster-announce-hostname"),
 			Port: c.int("cluster-announce-port"), TLSPort: c.int("cluster-announce-tls-port"),
 			BusPort: c.int("cluster-announce-bus-port"), Zone: c.str("availability-zone"),
+			Client: c.clientAddress(),
 		},
 		EndpointType:             c.str("cluster-preferred-endpoint-type"),
 		RequireFullCoverage:      c.bool("cluster-require-full-coverage"),
@@ -157,6 +158,7 @@ func (c *Config) cluster() Cluster {
 		AllowCrossSlot:           c.bool("cluster-allow-cross-slot"),
 		SlotStats:                c.bool("cluster-slot-stats-enabled"),
 	}
+	out.inside, _ = toNetworks(c.words("cluster-inside-networks")) // checked when it was set
 	if out.Port = c.clientPort(); out.BusPort == 0 {
 		out.BusPort = out.Port + busPortOffset
 	}

@@ -29,6 +29,8 @@ func ours() []string {
 		"raft-log-engine", "raft-snapshot-entries", "raft-trailing-entries",
 		"cluster-databases", "cluster-allow-cross-slot", "cluster-slot-stats-enabled",
 		"cluster-slot-migration-bandwidth", "availability-zone",
+		"cluster-announce-client-ipv4", "cluster-announce-client-ipv6", "cluster-inside-networks",
+		"cluster-announce-client-port", "cluster-announce-client-tls-port",
 		"commandlog-execution-slower-than", "commandlog-slow-execution-max-len",
 		"commandlog-request-larger-than", "commandlog-large-request-max-len",
 		"commandlog-reply-larger-than", "commandlog-large-reply-max-len",

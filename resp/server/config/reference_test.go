@@ -23,8 +23,15 @@ var meanings = map[string]string{
 
 	"cluster-allow-cross-slot":      "allows keys in several slots of one master; see below",
 	"cluster-allow-reads-when-down": "serves reads while some slot has no owner",
-	"cluster-config-file":           "identity and last known map; names the data directory too",
-	"cluster-node-timeout":          "in milliseconds; see below",
+	"cluster-announce-client-ipv4": "the address that clients outside are told if they come over " +
+		"IPv4; see [Behind NAT](operations.md#behind-nat)",
+	"cluster-announce-client-ipv6":     "the same for clients that come over IPv6",
+	"cluster-announce-client-port":     "the port that clients outside are told",
+	"cluster-announce-client-tls-port": "the same for clients that use TLS",
+	"cluster-inside-networks": "clients from these networks are told the nodes' own addresses; " +
+		"`!` before a network or an address excepts it",
+	"cluster-config-file":  "identity and last known map; names the data directory too",
+	"cluster-node-timeout": "in milliseconds; see below",
 	"cluster-port": "bus port; 0 is `port` + 10000. Keep it below 32768, where Linux' outgoing " +
 		"ports begin",
 	"cluster-require-full-coverage": "all slots answer CLUSTERDOWN while one has no owner; a failed " +

@@ -161,6 +161,8 @@ type Cluster struct {
 	ReplicaNoFailover        bool
 	AllowCrossSlot           bool // commands whose keys are in several slots of one group
 	SlotStats                bool // the cost of each slot's commands is counted
+
+	inside networks // see IsInside
 }
 
 // Announce is the addresses a node gives itself; zero values mean: as it really is.
@@ -169,6 +171,7 @@ type Announce struct {
 	Port, TLSPort, BusPort int
 	Hostname               string
 	Zone                   string // availability-zone
+	Client                 ClientAddress
 }
 
 // Raft is the directives that Redis does not have.
