@@ -33,6 +33,7 @@ func (m *Machine) Apply(index, term uint64, entry []byte, batch []*Request) erro
 		return fmt.Errorf("%w: %d after %d", ErrRepeated, index, applied)
 	}
 	m.status.begun.Store(index)
+	m.term = term
 	m.status.now.Store(max(h.Now, m.Now()))
 	m.followMemoryRules()
 	m.keys.SetNow(m.Now())
@@ -44,7 +45,7 @@ func (m *Machine) Apply(index, term uint64, entry []byte, batch []*Request) erro
 		return fmt.Errorf("entry %d: %w", index, err)
 	}
 	m.tellAll()
-	m.term = term
+	m.noteEndings(index)
 	m.chain(index, term, entry)
 	m.publish(index)
 	m.over, m.waiters.ended = m.waiters.ended, m.over[:0]
@@ -128,7 +129,13 @@ func (m *Machine) applyCommands(body []byte, batch []*Request) error {
 	}
 	if len(batch) == 0 {
 		for it.more() && !it.victims() {
-			if err := m.applyWrite(nil, nil); err != nil {
+			var err error
+			if it.takes(itemTicket) {
+				err = m.applyTicketed(nil)
+			} else {
+				err = m.applyWrite(nil, nil)
+			}
+			if err != nil {
 				return err
 			}
 		}
@@ -150,11 +157,17 @@ func (m *Machine) applyCommands(body []byte, batch []*Request) error {
 
 func (m *Machine) applyRequest(r *Request) error {
 	claimed := r.Claim()
-	if r.effects != nil {
+	if ticketed := r.Ticket.Tunnel != 0; ticketed || r.effects != nil {
 		if !claimed {
 			r = nil
 		}
-		return m.applyWrite(r, nil)
+		switch {
+		case !ticketed:
+			return m.applyWrite(r, nil)
+		case !m.items.takes(itemTicket):
+			return ErrBatchMismatch
+		}
+		return m.applyTicketed(r)
 	}
 	for i := range r.Ops {
 		op := &r.Ops[i]
@@ -170,8 +183,8 @@ func (m *Machine) applyRequest(r *Request) error {
 		case !claimed:
 		case op.Place != nil:
 			op.SetPlace(r.W.Len())
-		default:
-			m.applyRead(r, op)
+		case !m.runRead(op, r.W):
+			r.refuse(r.W, op)
 		}
 	}
 	return nil
@@ -188,38 +201,50 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	if err != nil {
 		return err
 	}
-	m.run.made = 0
 	if op.effects {
-		err := m.applyEffects(op, r)
-		m.memory.room -= m.run.made
+		_, _, err := m.applyEffects(op, r)
 		return err
 	}
 	w := m.muted
 	if r != nil {
+		w = r.W
+	}
+	ok, err := m.runWrite(op, w, r, asked)
+	if !ok && err == nil && r != nil {
+		r.refuse(w, asked)
+	}
+	return err
+}
+
+// runWrite runs a write of the entry and answers it into w, unless a gate refuses it (ok). r and
+// asked are as for applyWrite.
+func (m *Machine) runWrite(op *Op, w *resp.Writer, r *Request, asked *Op) (ok bool, err error) {
+	m.run.made = 0
+	if r != nil {
 		if asked == nil {
-			return ErrBatchMismatch
+			return false, ErrBatchMismatch
 		}
-		w, op.Notes = r.W, asked.Notes
+		op.Notes = asked.Notes
 		if err := adoptPlaces(op, asked); err != nil {
-			return err
+			return false, err
 		}
 	}
 	m.run.reseed()
 	if text := m.overLimit(op); text != "" {
 		op.SetPlace(NoPlace)
 		w.Error(text)
-		return nil
+		return true, nil
 	}
 	m.run.lockSlotsOf(op)
 	mark := w.Len()
 	m.run.noClient = r == nil
-	ok, err := m.run.attempt(op, w)
+	ok, err = m.run.attempt(op, w)
 	m.run.noClient = false
 	m.run.unlockSlots()
 	m.memory.room -= m.run.made
 	m.run.looked += m.run.ctx.Looked
 	if err != nil {
-		return err
+		return false, err
 	}
 	if l := &m.run.lookups; l.Hits|l.Misses != 0 {
 		if r == nil { // only the member that replies counts hits and misses
@@ -230,10 +255,7 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	if w.Len() == mark { // no reply yet: the command may have blocked
 		m.waiters.adopt(m.run.left, r)
 	}
-	if !ok && r != nil {
-		r.refuse(w, asked)
-	}
-	return nil
+	return ok, nil
 }
 
 // overLimit returns the error for a write if those before it have used up the memory or the work
@@ -284,16 +306,17 @@ func adoptPlaces(op, asked *Op) error {
 	return nil
 }
 
-// applyRead runs a read that follows writes in its connection's pipeline.
-func (m *Machine) applyRead(r *Request, op *Op) {
+// runRead runs a read that follows writes in its connection's pipeline, and reports whether the
+// gates let it.
+func (m *Machine) runRead(op *Op, w *resp.Writer) bool {
 	m.run.asReader()
 	defer m.run.asWriter()
 	if !m.run.admit(op) {
-		r.refuse(r.W, op)
-		return
+		return false
 	}
-	m.run.tryOp(op, r.W)
+	m.run.tryOp(op, w)
 	m.run.takeLookups()
+	return true
 }
 
 // refuse answers an op whose slot this group does not serve.

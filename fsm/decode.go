@@ -158,6 +158,10 @@ func (it *items) next() (*Op, error) {
 		it.effects(op)
 	case itemWithdrawal:
 		*op = Withdraw(WaiterID{it.number(), it.number()}, it.ending())
+	case itemTunnelEnd:
+		if *op = WithdrawTunnel(it.fixed64()); op.withdraws.tunnel == 0 {
+			it.fail()
+		}
 	default:
 		it.fail()
 	}
@@ -170,7 +174,7 @@ func (it *items) next() (*Op, error) {
 // peekKeys appends the likely key of each of the next items, its first argument, and consumes
 // nothing. It stops when keys is full, or at an item that is not a plain command in database 0.
 func (it *items) peekKeys(keys [][]byte) [][]byte {
-	for d := it.decoder; len(keys) < cap(keys) && len(d.rest) > 0 && d.byte() == itemCommand; {
+	for d := it.decoder; len(keys) < cap(keys) && d.nextCommand(); {
 		d.number() // the slot
 		if d.byte()&flagDatabase != 0 {
 			break
@@ -184,6 +188,25 @@ func (it *items) peekKeys(keys [][]byte) [][]byte {
 		keys = append(keys, key)
 	}
 	return keys
+}
+
+// nextCommand reads up to the slot of the next item, and reports whether that is a plain command.
+// It passes what ticketed requests have before their commands.
+func (d *decoder) nextCommand() bool {
+	for len(d.rest) > 0 {
+		switch d.byte() {
+		case itemCommand:
+			return true
+		case itemRead, itemPlaceholder:
+		case itemTicket:
+			if d.ticketHead().evaluated {
+				return false
+			}
+		default:
+			return false
+		}
+	}
+	return false
 }
 
 // The largest buffers that are kept between entries: for arguments, and for the commands and

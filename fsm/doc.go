@@ -10,7 +10,8 @@
 // and scripts too (script.go, evaluate.go). encode.go and decode.go say what an entry looks like,
 // gate.go who may run a command, view.go how reads are answered. Each of the others tells a story
 // of its own: clients that wait (waiters.go, serve.go), eviction (evict.go), panics (panic.go),
-// snapshots (snapshot.go, load.go), slots that move with their keys (export.go, stage.go).
+// snapshots (snapshot.go, load.go), slots that move with their keys (export.go, stage.go),
+// forwarded requests (tickets.go, receipts.go).
 //
 // Invariants:
 //
@@ -20,7 +21,8 @@
 //   - Time is the entries' and never runs backwards. Keys expire only by it.
 //   - What cannot be decoded is an error, after which the machine must not be used: it never
 //     guesses.
-//   - A machine that was loaded from a snapshot cannot be told from the one that wrote it.
+//   - A machine that was loaded from a snapshot cannot be told from the one that wrote it, except
+//     by its receipts, on which no state depends.
 //   - A slot's gate decides who may run a command, at the moment it runs.
 //
 // Locks, in this order:

@@ -19,6 +19,11 @@ import (
 //	withdrawal:   5, number and proposer of a waiter, ending(1 byte)
 //	victims:      6, number, then each: slot, database, length, key, revision; always the last item
 //	room:         7, bytes; always the first item
+//	ticket:       8, tunnel(8 bytes), number, flags(1 byte), term, number of ops, then each: command,
+//	              transaction, withdrawal, placeholder or read; if it is flagged as evaluated, a
+//	              receipt (Receipt.AppendTo) and effects in place of the ops
+//	read:         9, command or transaction
+//	tunnel's end: 10, tunnel(8 bytes); it withdraws the tunnel's waiters
 //	arguments:    number, then each: length, bytes
 //	watches:      number, then each: length, key, flags(1 byte), database if flagged, revision,
 //	              digest if flagged
@@ -32,6 +37,9 @@ const (
 	itemWithdrawal  = 5
 	itemVictims     = 6
 	itemRoom        = 7
+	itemTicket      = 8
+	itemRead        = 9
+	itemTunnelEnd   = 10
 
 	flagAsking     = 1 // older builds write it after ASKING; it has no effect
 	flagWatchGates = 2 // of a transaction
@@ -64,6 +72,10 @@ func (e *Encoder) Begin(h Header) { e.buf = appendHeader(e.buf[:0], h) }
 
 // AddRequest appends the writes of a request, or what it did when it was evaluated.
 func (e *Encoder) AddRequest(r *Request) {
+	if r.Ticket.Tunnel != 0 {
+		e.addTicketed(r)
+		return
+	}
 	if r.effects != nil {
 		e.addEffects(r.effects)
 		return
@@ -78,6 +90,10 @@ func (e *Encoder) AddRequest(r *Request) {
 // AddOp appends a write.
 func (e *Encoder) AddOp(op *Op) {
 	if d := op.withdraws; d != nil {
+		if d.tunnel != 0 {
+			e.buf = binary.LittleEndian.AppendUint64(append(e.buf, itemTunnelEnd), d.tunnel)
+			return
+		}
 		if d.client != nil && d.client.waits.Load() {
 			d.id = d.client.ID // the proposer applies the op, and must do what the entry says
 		}

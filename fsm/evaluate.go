@@ -170,6 +170,7 @@ type effects struct {
 	in       uint32 // database of the last write
 	number   int    // of writes
 	problem  string // error text if the request has exceeded a limit, else ""
+	ran      int    // ops that replies answers
 	replies  *resp.Writer
 	refusals []Refusal // with offsets in replies
 	lookups  lookups   // counted only on reply, since the request may be evaluated again
@@ -200,7 +201,8 @@ func (r *Request) Evaluates() bool {
 }
 
 // Stale reports whether the request was skipped because the state changed after its evaluation.
-// Nothing of it has run; it must be reset by Requeue and evaluated again.
+// Nothing of it has run; it must be reset by Requeue and evaluated again. A request whose ticket is
+// of another term than its entry is stale too, and can never run.
 func (r *Request) Stale() bool { return r.stale }
 
 // Requeue makes a request that certainly did not run, and never will, wait for another entry.
@@ -245,6 +247,9 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 		}
 		requests[n].effects = out
 		size += len(out.writes)
+		if requests[n].Ticket.Tunnel != 0 { // its replies are logged too
+			size += out.replies.Len()
+		}
 	}
 	r.undoAll()
 	r.unlockSlots()
@@ -259,7 +264,7 @@ func (r *runner) takesMore() bool {
 // evaluate runs one request.
 func (m *Machine) evaluate(request *Request) *effects {
 	r := &m.run
-	out := &effects{base: m.Applied(), replies: request.W.Fresh()}
+	out := &effects{base: m.Applied(), ran: len(request.Ops), replies: request.W.Fresh()}
 	r.recording = out
 	mark := r.undoPoint()
 	for i := range request.Ops {
@@ -271,7 +276,10 @@ func (m *Machine) evaluate(request *Request) *effects {
 			op.SetPlace(out.replies.Len())
 			continue
 		}
-		m.evaluateOp(request, op, out.replies)
+		if !m.evaluateOp(request, op, out.replies) {
+			out.ran = i
+			break
+		}
 		if looked := r.ctx.Looked; r.serveWaiters() {
 			r.countLooked(r.ctx.Looked - looked)
 			r.recordServing()
@@ -283,21 +291,23 @@ func (m *Machine) evaluate(request *Request) *effects {
 	if out.problem != "" {
 		r.undoTo(mark)
 		out.replies.Reset()
-		out.refusals = nil
+		out.refusals, out.ran = nil, len(request.Ops)
 		request.fail(out.replies, out.problem)
 	}
 	out.lookups, r.lookups = r.lookups, lookups{}
 	return out
 }
 
-func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) {
+// evaluateOp runs an op, and reports whether the request goes on: one with a ticket does not after
+// a refusal.
+func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) bool {
 	r := &m.run
 	if r.room < 0 {
 		r.ctx.Full = true
 		if op.touches(needsMemory) {
 			op.SetPlace(NoPlace)
 			w.Error(resp.ErrOOM)
-			return
+			return true
 		}
 	}
 	if !op.IsWrite() {
@@ -305,13 +315,17 @@ func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) {
 		defer r.asWriter()
 	}
 	r.lockSlotsOf(op)
-	if !r.admit(op) {
+	switch {
+	case r.admit(op):
+		r.tryOp(op, w)
+	case request.Ticket.Tunnel != 0:
+		return false
+	default:
 		from := w.Len()
 		request.refuse(w, op)
 		r.recording.refusals = append(r.recording.refusals, Refusal{op, from, w.Len()})
-		return
 	}
-	r.tryOp(op, w)
+	return true
 }
 
 // undoPoint is a moment of an evaluation to which undoTo can go back.
@@ -458,11 +472,9 @@ func (it *items) readWrites(fn func(i int, write *Op)) {
 }
 
 // applyEffects applies the writes recorded for an evaluated request. r is nil if no client of this
-// member waits for the reply.
-func (m *Machine) applyEffects(op *Op, r *Request) error {
-	current, panicked := op.base == m.Applied() && !m.undone, false
-	if current {
-		var err error
+// member waits for the reply. current is false if they were skipped.
+func (m *Machine) applyEffects(op *Op, r *Request) (current, panicked bool, err error) {
+	if current = op.base == m.Applied() && !m.undone; current {
 		if m.run.noClient = r == nil; r != nil && r.effects != nil {
 			m.run.evaluatedMisses = r.effects.lookups.misses
 		}
@@ -470,14 +482,15 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 		m.undone = panicked && m.run.ctx.Level >= slotmap.LevelSecond
 		m.run.noClient, m.run.evaluatedMisses, m.run.lookups = false, nil, lookups{}
 		m.run.unlockSlots()
+		m.memory.room -= m.run.made
 		if err != nil {
-			return err
+			return false, false, err
 		}
 	}
 	switch {
 	case r == nil:
 	case r.effects == nil:
-		return ErrBatchMismatch
+		return false, false, ErrBatchMismatch
 	case panicked: // the whole request was undone
 		r.fail(r.W, resp.ErrPanicked)
 	case current:
@@ -494,7 +507,7 @@ func (m *Machine) applyEffects(op *Op, r *Request) error {
 	default:
 		r.stale = true
 	}
-	return nil
+	return current, panicked, nil
 }
 
 // fail answers the ops of a request with an error, except those that the frontend answers itself:

@@ -31,7 +31,7 @@ func CheckSnapshot(r io.Reader) error {
 
 // adopt takes over a loaded state; the keys are there already.
 func (m *Machine) adopt(s *frozenState) {
-	m.term = s.term
+	m.term, m.receipts.lost = s.term, s.index
 	m.waiters.restore(&s.waiters)
 	m.keys.SetRev(s.rev)
 	for i := range s.gates {

@@ -227,7 +227,11 @@ type Request struct {
 	// Dismissed, if set, reports whether the client is being closed. The group asks before it
 	// evaluates the request's scripts, and then refuses the whole request.
 	Dismissed func() bool
+	// Ticket is set if a proxy has forwarded the request. It then stops at an op that is refused,
+	// without a call of Refuse: see Receipt.
+	Ticket Ticket
 
+	outcome  outcome   // see Receipt
 	effects  *effects  // set by Evaluate
 	stale    bool      // see Stale
 	messages []Message // see Messages
@@ -257,6 +261,9 @@ func (r *Request) Claimed() bool { return r.state.Load() == requestClaimed }
 func (r *Request) Reset() {
 	r.effects, r.stale, r.messages, r.Waiting = nil, false, nil, nil
 	r.refusals, r.order, r.Dismissed = nil, PublishOrder{}, nil
+	if r.Ticket.Tunnel != 0 {
+		r.Ticket, r.outcome = Ticket{}, outcome{}
+	}
 	clear(r.Ops)
 	r.Ops = r.Ops[:0]
 	r.state.Store(requestWaiting)

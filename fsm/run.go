@@ -24,6 +24,7 @@ type runner struct {
 	keyCopy  keyCopy // see long_read.go
 
 	proposer uint64  // of the entry
+	sender   sender  // of the request that is being applied, if it has a ticket
 	left     *waiter // the waiter that the current op has added, or nil
 	onChange func(database uint32, key []byte)
 	onClear  func(database uint32) (compared int)

@@ -29,6 +29,7 @@ func (r *runner) wait(op *Op, want command.Wait) {
 	w := &waiter{
 		WaiterID: WaiterID{ws.last, r.proposer}, spec: op.Spec, database: op.Database,
 		kind: want.Kind, gone: want.Gone, keys: CloneArgs(want.Keys), args: CloneArgs(want.Args),
+		sender: r.sender,
 	}
 	if want.Args == nil {
 		w.args = CloneArgs(op.Args)
@@ -150,9 +151,13 @@ func (r *runner) serveQueue(first *place, limit int) {
 func (r *runner) serve(w *waiter, key []byte, limit int) {
 	out := r.m.muted
 	defer r.m.actAs(0)()
-	if w.client != nil && r.recording == nil {
+	switch {
+	case r.recording != nil:
+	case w.client != nil:
 		out = w.client.template.Fresh()
 		r.m.client = w.client.number
+	case w.sender.tunnel != 0:
+		out = new(w.sender.writer())
 	}
 	if r.ctx.Looked > limit {
 		out.Error(resp.ErrServedLooked)
@@ -222,6 +227,7 @@ type withdrawal struct {
 	id     WaiterID
 	how    Ending
 	client *Waiting // if it is set, id is taken from it when the op is encoded
+	tunnel uint64   // if it is not 0, all waits of this tunnel end: see WithdrawTunnel
 }
 
 // Withdraw returns an op that ends a wait unless it has ended already. It answers 1 if it did, 0 if
@@ -246,6 +252,11 @@ func (op *Op) Withdraws() (client *Waiting, yes bool) {
 
 // withdraw runs an op made by Withdraw.
 func (r *runner) withdraw(d *withdrawal, out *resp.Writer) {
+	if d.tunnel != 0 {
+		r.m.endWaits(d.how, func(w *waiter) bool { return w.sender.tunnel == d.tunnel })
+		out.OK()
+		return
+	}
 	ws := &r.m.waiters
 	w, ok := ws.all.Get(&waiter{WaiterID: d.id})
 	if !ok || w.Proposer != d.id.Proposer {
@@ -274,7 +285,10 @@ func (m *Machine) endWaits(how Ending, is func(w *waiter) bool) {
 // of Apply calls it afterwards, on the same goroutine.
 func (m *Machine) TellClients() {
 	for _, e := range m.over {
-		e.client.End(e.how, e.reply)
+		if e.client != nil {
+			e.client.EndedAt = m.Applied()
+			e.client.End(e.how, e.reply)
+		}
 	}
 	clear(m.over)
 	m.over = m.over[:0]
@@ -282,14 +296,15 @@ func (m *Machine) TellClients() {
 
 // TakeWaits detaches the clients of this process from their waiters, and returns requests by which
 // they go on waiting, oldest first, for the rest of their time. It is called before this process's
-// own KindNewTerm entry, whose time is now. Waits that time out at that entry are left to it.
+// own KindNewTerm entry, whose time is now. Waits that time out at that entry are left to it,
+// and so are those with a ticket, which their proxies renew.
 func (m *Machine) TakeWaits(now int64) (requests []*Request) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
 	now = max(now, m.Now())
 	m.waiters.all.Ascend(func(w *waiter) bool {
 		c := w.client
-		if c == nil || expired(w.until, now) {
+		if c == nil || expired(w.until, now) || w.sender.tunnel != 0 {
 			return true
 		}
 		op := Op{Spec: w.spec, Args: w.args, Slot: c.slot, Database: w.database, Waits: true}

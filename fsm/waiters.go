@@ -35,6 +35,7 @@ import (
 // Only the member that has proposed the command knows its client (Waiting). It tells the client
 // when the entry that ends the waiter has been applied here, also if another member leads by then.
 // If the member itself begins the next term, it submits the commands anew instead (TakeWaits).
+// The end of a forwarded command's wait is known to every member (tickets.go).
 //
 // An evaluation or a panic undoes changes of waiters as it does changes of keys (keyspace/undo.go).
 // Waiters have their own undo log, of those added and removed (waitersUndo).
@@ -77,6 +78,8 @@ type Waiting struct {
 	Gone func() bool
 	// Again is set by the group: the command is submitted anew, after a change of leader.
 	Again bool
+	// EndedAt is the index of the entry that has ended the wait. It is set before End is called.
+	EndedAt uint64
 
 	template *resp.Writer // empty; it has the client's protocol version and output limit
 	number   int64        // Request.Client
@@ -101,6 +104,7 @@ type waiter struct {
 	gone     bool          // also wake it when the key no longer has a value of that kind
 	until    int64         // ms; 0: for ever
 	keys     [][]byte
+	sender   sender // zero unless its command had a ticket
 }
 
 // place is a waiter's position in the queue for one key and kind.
@@ -133,13 +137,14 @@ type waiters struct {
 	pivot  place                  // reusable search key for queues
 
 	ready []*place // heads of the queues whose keys have changed
-	ended []ended  // clients of this process that are yet to be told
+	ended []ended  // waits that have a client in this process, or a ticket
 	undo  waitersUndo
 }
 
-// ended is a client whose wait is over.
+// ended is a wait that is over.
 type ended struct {
-	client *Waiting
+	client *Waiting // or nil
+	sender sender
 	how    Ending
 	reply  *resp.Writer
 }
@@ -211,11 +216,11 @@ func (ws *waiters) count(w *waiter, n int) {
 	}
 }
 
-// end removes a waiter and queues the notification of its client.
+// end removes a waiter and queues the notification of its client, and its receipt.
 func (ws *waiters) end(w *waiter, how Ending, reply *resp.Writer) {
 	ws.remove(w)
-	if w.client != nil {
-		ws.ended = append(ws.ended, ended{w.client, how, reply})
+	if w.client != nil || w.sender.tunnel != 0 {
+		ws.ended = append(ws.ended, ended{w.client, w.sender, how, reply})
 	}
 }
 
@@ -339,8 +344,9 @@ func (w *waiter) touches(is func(slot uint16) bool) bool {
 //
 //	last number, how many waiters there are, then each: number, proposer, deadline, database,
 //	kind<<1 | gone, keys, arguments
+//	to the end, for each waiter with a ticket: its number, then tunnel, number and flags
 //
-// Keys and arguments are as the arguments of an entry.
+// Keys and arguments, and the parts of a ticket, are as in an entry.
 type frozenWaiters struct {
 	last uint64
 	all  *btree.BTreeG[*waiter]
@@ -368,6 +374,13 @@ func (f *frozenWaiters) encode() []byte {
 		e.arguments(w.args)
 		return true
 	})
+	f.all.Ascend(func(w *waiter) bool {
+		if w.sender.tunnel != 0 {
+			e.number(w.Number)
+			e.sender(w.sender, 0)
+		}
+		return true
+	})
 	return e.buf
 }
 
@@ -393,6 +406,13 @@ func decodeWaiters(field []byte, table *command.Table) (f frozenWaiters, err err
 			}
 		}
 		ws.all.ReplaceOrInsert(w)
+	}
+	for len(d.rest) > 0 {
+		w, ok := ws.all.Get(&waiter{WaiterID: WaiterID{Number: d.number()}})
+		if !ok || w.sender.tunnel != 0 {
+			return f, fmt.Errorf("%w: malformed tickets of waiters", ErrCorrupt)
+		}
+		w.sender, _ = d.sender(0)
 	}
 	return ws.freeze(), d.end()
 }

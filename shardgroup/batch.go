@@ -101,6 +101,11 @@ func (c *committer) Do(r *fsm.Request) error {
 // with the outcome of requests[i], from any goroutine, maybe before Submit returns, and must return
 // at once. Neither slice is kept.
 func (c *committer) Submit(requests []*fsm.Request, tell []func(err error)) {
+	c.submit(nil, requests, tell)
+}
+
+// submit is Submit for the requests of a tunnel, or of none.
+func (c *committer) submit(t *Tunnel, requests []*fsm.Request, tell []func(err error)) {
 	if !c.Leading() {
 		tellAll(tell, ErrNotLeading)
 		return
@@ -108,7 +113,8 @@ func (c *committer) Submit(requests []*fsm.Request, tell []func(err error)) {
 	now := time.Now()
 	all, pendings := make([]pending, len(requests)), make([]*pending, len(requests))
 	for i := range all {
-		all[i] = pending{req: requests[i], tell: c.alsoNoteWait(requests[i], tell[i]), since: now}
+		all[i] = pending{req: requests[i], tell: c.alsoNoteWait(requests[i], tell[i]), since: now,
+			tunnel: t}
 		pendings[i] = &all[i]
 	}
 	taken, ok := c.queue.add(pendings...)
@@ -147,11 +153,12 @@ func (c *committer) propose(taken []*pending) *batch {
 	if c.clock.jumpedAhead() {
 		c.awaitMedian()
 	}
-	if !c.Leading() {
+	term, ok := c.leadingTerm()
+	if !ok {
 		finishAll(taken, ErrNotLeading)
 		return nil
 	}
-	if taken = c.refuseWrites(refuseGone(taken)); len(taken) == 0 {
+	if taken = c.refuseWrites(refuseGone(refuseEnded(taken, term))); len(taken) == 0 {
 		return nil
 	}
 	b := c.spare
@@ -232,6 +239,9 @@ func (c *committer) encode(b *batch, h fsm.Header, taken []*pending) []byte {
 // batch, conclude fails its requests, or leaves them in flight until the log tells their fate.
 func (c *committer) conclude(b *batch, err error) {
 	c.unlockState(b)
+	if err != nil && !errors.Is(err, replica.ErrNotRun) {
+		c.inflight.tunnels.endAll()
+	}
 	if term := b.proposal.LostIn(); term != 0 {
 		c.inflight.lost(b, term)
 		return

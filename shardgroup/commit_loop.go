@@ -31,8 +31,8 @@ import (
 //     before it arms the queue again (evictOvershoot).
 //
 // Requests that wait for longer than Options.RequestTimeout fail (expire): with ErrNoQuorum in the
-// queue, with ErrIndeterminate in flight, blocking commands excepted. Why there is one entry at a
-// time, and what the waiting gains: DESIGN.md.
+// queue, with ErrIndeterminate in flight, blocking and forwarded commands excepted. Why there is
+// one entry at a time, and what the waiting gains: DESIGN.md.
 
 // committer takes the clients' requests through the log.
 type committer struct {

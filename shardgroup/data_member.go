@@ -132,6 +132,7 @@ func (m *member) Apply(index, term uint64, data []byte) {
 	}
 	machine.TellClients()
 	m.answer(b)
+	m.inflight.tunnels.told.Store(index)
 	if m.growth.add(len(data)) {
 		trySignal(m.growth.deletable)
 	}
@@ -151,6 +152,7 @@ func decodeHeader(entry []byte, newest slotmap.Level) (fsm.Header, error) {
 // halt stops the member at an entry that it cannot apply. Otherwise it would apply the next entries
 // to a wrong state, and answer clients from it until the node has stopped.
 func (m *member) halt(err error) {
+	m.inflight.tunnels.endAll()
 	m.halted = err
 	m.broken.Store(true)
 	m.fail(err)
@@ -207,6 +209,7 @@ func (m *member) Restore(r io.Reader) error {
 	m.saved.restored(machine.Changes())
 	m.savedKeyBytes.Store(keyBytesOf(machine))
 	index, _ := machine.LogHash()
+	m.inflight.tunnels.told.Store(index)
 	m.wakeWaiters(index)
 	return nil
 }

@@ -23,6 +23,10 @@ var (
 	// ErrDismissed is returned for a request with scripts whose client is being closed
 	// (fsm.Request.Dismissed), and for a blocking command whose client has gone (refuseGone).
 	ErrDismissed = notRun("the client is being closed")
+	// ErrTunnelEnded is returned for a forwarded request whose tunnel has ended before its entry.
+	ErrTunnelEnded = notRun("the tunnel has ended")
+	// ErrLevel is returned by OpenTunnel while some node may not know tickets.
+	ErrLevel = notRun("not all nodes have been upgraded")
 	// ErrNoQuorum is returned by reads when leadership could not be proved, and for a request that
 	// timed out before it was proposed.
 	ErrNoQuorum = notRun("leadership could not be confirmed")

@@ -25,11 +25,13 @@ import (
 //
 // A blocking command waits for its fate as long as its client does, since what it has popped would
 // be lost. Other requests expire with ErrIndeterminate before client libraries time out and send
-// them again (Group.lostTimeout).
+// them again (Group.lostTimeout). A forwarded request never expires: its proxy asks for the
+// outcome (tunnels.go).
 
 // inflight has the batch that is proposed and not yet answered.
 type inflight struct {
-	queue *queue
+	queue   *queue
+	tunnels tunnels // they end before any of their requests is given up
 
 	mu    sync.Mutex // guards what follows
 	batch *batch
@@ -100,6 +102,7 @@ func (f *inflight) settle() {
 
 // giveUp fails the batch in flight, whose fate this member will not learn.
 func (f *inflight) giveUp() {
+	f.tunnels.endAll()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.batch.giveUp()
@@ -125,12 +128,14 @@ func (f *inflight) expire(now time.Time, limit, lostLimit time.Duration) {
 	defer f.mu.Unlock()
 	f.expireIf(func(b *batch, p *pending) bool {
 		age, w := now.Sub(p.since), p.req.Waiting
-		return (age > limit || b.lostIn != 0 && age > lostLimit) && (w == nil || w.IsGone())
+		late := age > limit || b.lostIn != 0 && age > lostLimit
+		return late && p.tunnel == nil && (w == nil || w.IsGone())
 	})
 }
 
 // expireAll fails the requests in flight, and those of any batch that is applied later.
 func (f *inflight) expireAll() {
+	f.tunnels.endAll()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ends = true

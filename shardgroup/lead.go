@@ -70,6 +70,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 	defer g.mover.EndTerm()
 	defer r.wg.Wait()
 	defer cancel()
+	defer g.inflight.tunnels.endAll()
 	g.timekeeper.beginClock()
 	if err := g.proposeNewTerm(ctx, term); err != nil {
 		g.log.Info("the first entry of the term failed", "term", term, "error", err)

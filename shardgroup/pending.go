@@ -18,7 +18,8 @@ type pending struct {
 	tell  func(err error) // Submit's callback, used instead of done; must not block
 	since time.Time
 
-	overtaken bool // scripts were put before it once: see splitBehindOvertaken
+	tunnel    *Tunnel // by which it came, or nil
+	overtaken bool    // scripts were put before it once: see splitBehindOvertaken
 }
 
 // finish hands the outcome to the owner. After it p must not be touched.

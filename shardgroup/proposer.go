@@ -33,15 +33,20 @@ type proposer struct {
 // now is the time that this member would stamp an entry with.
 func (p *proposer) now() int64 { return p.clock.now(p.Machine().Now()) }
 
-// header stamps an entry with the cluster's level, the log time, and a seed for everything
-// random in it. A new leader may have an older map than the one before had: the group's level does
-// not fall because of that. Nor does it wait for a map below slotmap.BaseLevel to be raised.
+// level is the cluster's level. A new leader may have an older map than the one before had: the
+// group's level does not fall because of that. Nor does it wait for a map below slotmap.BaseLevel
+// to be raised.
+func (p *proposer) level() slotmap.Level {
+	return max(p.topology.Map().Level, p.Machine().Level(), slotmap.BaseLevel)
+}
+
+// header stamps an entry with the level, the log time, and a seed for everything random in it.
 func (p *proposer) header(kind fsm.Kind, seq uint64) fsm.Header {
 	p.stamp.Lock()
 	defer p.stamp.Unlock()
 	m := p.Machine()
 	h := fsm.Header{
-		Kind: kind, Level: max(p.topology.Map().Level, m.Level(), slotmap.BaseLevel),
+		Kind: kind, Level: p.level(),
 		Now: p.clock.now(m.Now()), Seed: p.rng.Uint64(), Proposer: p.id, Seq: seq,
 	}
 	if kind == fsm.KindCommands && p.nodes != nil {
