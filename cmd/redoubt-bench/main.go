@@ -79,6 +79,8 @@ func modes() []mode {
 			summary: "CPU seconds for a million of them, on the master and on a replica"},
 		{name: "cluster", run: (*bench).cluster, choices: ids(clusterWorkloads()), rounds: true,
 			summary: "requests a second, CPU time and p99 of three masters with a replica each"},
+		{name: "standalone", run: (*bench).standalone, choices: patternIDs(), rounds: true,
+			summary: "the standalone port beside the cluster port, and twemproxy if it is installed"},
 		{name: "groups", run: (*bench).groups, choices: ids(workloads()),
 			summary: "requests a second and CPU time, from one to eight groups"},
 		{name: "families", run: (*bench).families, choices: ids(familyWorkloads()), rounds: true,

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -26,6 +27,7 @@ type shape struct {
 	masters, replicas int
 	empty             int  // so many masters, the last ones, have no slots
 	cluster           bool // the nodes speak CLUSTER; those of Redoubt always do
+	standalone        bool // they open their standalone ports
 
 	redisArgs, redoubtArgs []string // further ones for each node
 }
@@ -45,7 +47,8 @@ type servers struct {
 	shape
 	name  string
 	redis bool
-	keys  int // that requests are drawn from
+	keys  int       // that requests are drawn from
+	proxy *exec.Cmd // nil, or a process before them, whose processor time counts as theirs
 }
 
 func (v *servers) String() string {
@@ -95,7 +98,7 @@ func (b *bench) start(ctx context.Context, sys system, s shape) (*servers, error
 	if v.Cluster, err = proc.New(sys.path, dir, s.masters*(1+s.replicas), args...); err != nil {
 		return nil, errors.Join(err, os.Remove(dir))
 	}
-	v.Grouped = true
+	v.Grouped, v.Standalone = true, s.standalone
 	if err := v.launch(ctx); err != nil {
 		v.remove()
 		return nil, fmt.Errorf("starting %v: %w", v, err)
@@ -143,7 +146,7 @@ func (v *servers) configureRedis(i int, appendOnly string) error {
 	dir := filepath.Join(v.Dir, strconv.Itoa(i))
 	text := fmt.Sprintf("dir %q\nsave \"\"\nappendonly %s\nrepl-diskless-sync-delay 0\n", dir,
 		appendOnly)
-	if i > 0 && !v.cluster {
+	if i >= v.masters && !v.cluster {
 		text += fmt.Sprintf("replicaof 127.0.0.1 %d\n", v.Port(0))
 	}
 	return cmp.Or(os.MkdirAll(dir, 0o755), v.Configure(i, text))

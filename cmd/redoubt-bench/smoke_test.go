@@ -3,24 +3,29 @@ package main
 import (
 	"bytes"
 	"io"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 )
+
+func buildServer(t *testing.T, dir string) string {
+	t.Helper()
+	server, err := proc.Build(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return server
+}
 
 // TestLatencyOfRealServers runs a whole mode against real nodes, as small as it gets: three nodes
 // of Redoubt that are formed, filled, driven by redis-benchmark, and loaded while snapshots go on.
 func TestLatencyOfRealServers(t *testing.T) {
 	tier.Need(t, "redis-benchmark")
 	dir := t.TempDir()
-	server := filepath.Join(dir, "redoubt-server")
-	if text, err := exec.Command("go", "build", "-o", server,
-		"github.com/redoubtdb/redoubt/cmd/redoubt-server").CombinedOutput(); err != nil {
-		t.Fatalf("building redoubt-server: %v\n%s", err, text)
-	}
+	server := buildServer(t, dir)
 	// The node time-out is long, for the tests of other packages may keep the processors from these
 	// nodes.
 	args := []string{"-what", "latency", "-n", "0.001", "-dir", dir, "-redoubt", server, "-redis",

@@ -202,12 +202,19 @@ func (b *bench) sample(ctx context.Context, v *servers, w workload) (sample, err
 // cpuSeconds is the processor time that the first node, and all nodes, have taken.
 func (v *servers) cpuSeconds() (first, all float64) {
 	for i := range v.Len() {
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", v.Pid(i)))
-		if all += parseStat(string(text)); i == 0 {
+		if all += cpuSecondsOf(v.Pid(i)); i == 0 {
 			first = all
 		}
 	}
+	if v.proxy != nil {
+		all += cpuSecondsOf(v.proxy.Process.Pid)
+	}
 	return first, all
+}
+
+func cpuSecondsOf(pid int) float64 {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	return parseStat(string(text))
 }
 
 // parseStat adds up the seconds of a process and of the children that it has waited for, from

@@ -204,6 +204,13 @@ func (c *Cluster) Launch(i int) error {
 	return nil
 }
 
+// Command prepares a process that is no node. Like the nodes, it ends with this one on Linux.
+func Command(path string, args ...string) *exec.Cmd {
+	cmd := exec.Command(path, args...)
+	cmd.SysProcAttr = endsWithUs()
+	return cmd
+}
+
 // AwaitPing waits until node i answers PING.
 func (c *Cluster) AwaitPing(i int, limit time.Duration) error {
 	p := c.nodes[i]
