@@ -259,9 +259,9 @@ func (s *Server) unblockClient(ctx context.Context, id int64, fail bool) (ended 
 	case p != nil && (p.works || p.answered.Load()):
 		return false, nil
 	case waiter != nil && fail:
-		return s.endWaiter(ctx, waiter, fsm.EndUnblocked)
+		return c.endWaiter(ctx, waiter, fsm.EndUnblocked)
 	case waiter != nil:
-		return s.endWaiter(ctx, waiter, fsm.EndTimeout)
+		return c.endWaiter(ctx, waiter, fsm.EndTimeout)
 	case p == nil || p.waiter != nil:
 		return false, nil
 	case fail && !p.answer(func(w *resp.Writer) { w.Error(resp.ErrUnblockedByClient) }):

@@ -535,24 +535,41 @@ func (s *Server) killClients(f *clientFilter, self *Conn) (killed int) {
 	return killed
 }
 
-// dismissAll closes clients, and returns the ops that withdraw their waiters.
-func dismissAll(clients []*Conn) (withdrawals []fsm.Op) {
+// withdrawals end the waits of clients for keys.
+type withdrawals struct {
+	local     []fsm.Op       // for the Shard
+	forwarded []*fsm.Request // for the Proxy
+}
+
+// dismissAll closes clients, and returns what withdraws their waiters.
+func dismissAll(clients []*Conn) (all withdrawals) {
 	for _, c := range clients {
 		c.dismiss()
-		if waiter := c.shared.waiting.Load(); waiter != nil {
-			withdrawals = append(withdrawals, waiter.Withdraw(fsm.EndGone))
+		switch waiter := c.shared.waiting.Load(); {
+		case waiter == nil:
+		case c.standalone:
+			all.forwarded = append(all.forwarded, withdrawal(waiter, fsm.EndGone))
+		default:
+			all.local = append(all.local, waiter.Withdraw(fsm.EndGone))
 		}
 	}
-	return withdrawals
+	return all
 }
 
 // withdrawAll withdraws waiters before it returns, so that later pushes go to other clients. If a
 // withdrawal fails, the connection retries it (endGoneWait).
-func (s *Server) withdrawAll(ctx context.Context, withdrawals []fsm.Op) {
-	for ops := range slices.Chunk(withdrawals, maxRequestOps) {
+func (s *Server) withdrawAll(ctx context.Context, all withdrawals) {
+	var answers []<-chan struct{}
+	for _, r := range all.forwarded {
+		answers = append(answers, s.forward(r))
+	}
+	for ops := range slices.Chunk(all.local, maxRequestOps) {
 		if s.shard.Do(ctx, &fsm.Request{Ops: ops, W: &resp.Writer{}}) != nil {
-			return
+			break
 		}
+	}
+	for _, answered := range answers {
+		closesWithin(ctx, answered)
 	}
 }
 

@@ -63,7 +63,7 @@ func secretValue(args [][]byte, i int) bool {
 	return i > 2 && i%2 == 1 && config.Default().Sensitive(string(args[i-1]))
 }
 
-func configGet(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
+func configGet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	patterns := make([]string, 0, len(args)-2)
 	for _, arg := range args[2:] {
 		patterns = append(patterns, string(arg))
@@ -71,6 +71,9 @@ func configGet(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 	found := s.cfg.Load().Get(patterns...)
 	w.Map(len(found))
 	for _, f := range found {
+		if c.standalone && strings.EqualFold(f[0], "cluster-enabled") {
+			f[1] = "no"
+		}
 		w.Pair(f[0], f[1])
 	}
 }

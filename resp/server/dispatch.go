@@ -91,8 +91,12 @@ func (c *Conn) dispatch(args [][]byte) {
 }
 
 func (q *call) passChecks(c *Conn) (text string) {
-	for i := range c.srv.checks {
-		if text := c.srv.checks[i].pass(c, q); text != "" {
+	checks := c.srv.checks
+	if c.standalone {
+		checks = c.srv.standaloneChecks
+	}
+	for i := range checks {
+		if text := checks[i].pass(c, q); text != "" {
 			return text
 		}
 	}
@@ -460,6 +464,10 @@ func (q *call) runStateless(c *Conn) {
 // one would delay all clients of the entry.
 func (q *call) runData(c *Conn) {
 	q.write = q.write && !q.spec.StoresNothing(q.args)
+	if !q.write && c.standalone {
+		q.forwardRead(c)
+		return
+	}
 	if !q.write && (q.replica || !q.spec.Flags.Has(command.Fast)) {
 		c.pipeline.commit()
 	}
@@ -504,7 +512,7 @@ func (q *call) fillOp(op *fsm.Op, c *Conn, others bool) {
 		c.trackReads(op, others)
 	}
 	if q.spec.Flags.Has(command.Script) {
-		op.Calls, op.SingleSlotCalls = c.srv.scriptCalls(q.demoted), !c.srv.crossSlots()
+		op.Calls, op.SingleSlotCalls = c.srv.scriptCalls(q.demoted), !c.crossSlots()
 		if c.srv.scriptsDebug.Load() {
 			op.Debug = debugInScript
 		}
@@ -525,7 +533,7 @@ func sizeOf(args [][]byte) int {
 
 // runPrepared runs a command of the state machine that the frontend has to rewrite first.
 func (q *call) runPrepared(c *Conn) {
-	if !q.write { // a read-only script runs on this goroutine and may take long
+	if !q.write && !c.standalone { // a read-only script runs on this goroutine and may take long
 		c.yieldLoop()
 	}
 	sent, user := call{spec: q.spec, args: q.args}, c.session.user
@@ -555,6 +563,9 @@ func (q *call) runFront(c *Conn) {
 	}
 	c.pipeline.commit()
 	q.front.serve(c.srv, c, q.args, c.out)
+	if c.standalone && !q.front.pure {
+		c.reads.forgetProofs() // it may have asked another master: see standalone.go
+	}
 }
 
 // mustFollow reports whether a frontend command must stay in the read buffer until the pending

@@ -28,6 +28,9 @@ type front struct {
 	// after EXEC, its reply in its place.
 	run runner
 
+	// standalone, if it is set, replaces run and wait on the standalone port.
+	standalone runner
+
 	// pure says that run is short, never blocks and touches nothing: it may be called after later
 	// writes of the pipeline have run.
 	pure bool
@@ -83,8 +86,10 @@ type runner func(s *Server, c *Conn, args [][]byte, w *resp.Writer)
 
 // serve calls run, and counts its error.
 func (f *front) serve(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
-	mark := w.Len()
-	if f.wait != nil {
+	mark, run := w.Len(), f.run
+	if c.standalone && f.standalone != nil {
+		run = f.standalone
+	} else if f.wait != nil {
 		f.wait(s, c)
 	}
 	if f.computes {
@@ -94,7 +99,7 @@ func (f *front) serve(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		}
 		defer s.computing.Free()
 	}
-	s.guard(f.spec, w, func() { f.run(s, c, args, w) })
+	s.guard(f.spec, w, func() { run(s, c, args, w) })
 	if failed(w, mark) {
 		s.history.Failed(string(w.Bytes()[mark+1:]))
 	}
@@ -247,8 +252,11 @@ func clusterCommands() []front {
 		}
 		subs = append(subs, f)
 	}
-	return family(container, append(subs,
-		helpFront("cluster", "5.0.0", cluster.Help()...))...)
+	subs = append(subs, helpFront("cluster", "5.0.0", cluster.Help()...))
+	for i := range subs {
+		subs[i].standalone = refuse(errNoCluster)
+	}
+	return family(container, subs...)
 }
 
 // commandCommands is COMMAND, which package describe answers. Without a subcommand it lists all

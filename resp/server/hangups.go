@@ -32,8 +32,7 @@ func (c *Conn) HungUp() {
 // withdraw adds the withdrawal of a client's wait, if it has one, to the requests of this pass.
 func (w *worker) withdraw(c *Conn) {
 	if client := c.shared.waiting.Load(); client != nil {
-		w.requests = append(w.requests, withdrawal(client, fsm.EndGone))
-		w.answered = append(w.answered, ignoreOutcome)
+		w.add(c, withdrawal(client, fsm.EndGone), ignoreOutcome)
 		w.urgent = true
 	}
 }
@@ -76,8 +75,7 @@ func (h *hangups) withdraw(c *Conn) {
 		if client := gone.shared.waiting.Load(); client != nil {
 			c.yieldLoop()
 			c.pipeline.proposes = true // as in pipeline.propose
-			c.srv.shard.Submit(c.srv.ctx, []*fsm.Request{withdrawal(client, fsm.EndGone)},
-				[]func(err error){ignoreOutcome})
+			gone.submit(withdrawal(client, fsm.EndGone), ignoreOutcome)
 			c.pipeline.proposes = false
 		}
 	}

@@ -16,8 +16,8 @@ import (
 // infoCommands are INFO, which a package of its own prints, and LOLWUT.
 func infoCommands() []front {
 	return []front{
-		{spec: info.Spec(), run: func(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
-			w.Verbatim("txt", info.Text(args[1:], s.infoData()))
+		{spec: info.Spec(), run: func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
+			w.Verbatim("txt", info.Text(args[1:], s.infoData(c)))
 		}},
 		{run: lolwut, pure: true, spec: &command.Spec{
 			Name: "lolwut", Arity: -1, Flags: command.ReadOnly | command.Fast, Since: "5.0.0",
@@ -37,16 +37,16 @@ func lolwut(_ *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 	w.Verbatim("txt", "Redis ver. "+config.RedisVersion+"\n")
 }
 
-// infoData gathers what INFO prints.
-func (s *Server) infoData() *info.Data {
+// infoData gathers what INFO prints for a client.
+func (s *Server) infoData(c *Conn) *info.Data {
 	d := &info.Data{
 		Config: s.cfg.Load(), RunID: s.history.RunID(), Started: s.started,
 		Clients: s.clientCount(), Links: func() int { return len(s.inspect.Links()) },
 		Memory:   s.readMemory,
 		Commands: s.history.CommandStats, Errors: s.history.ErrorStats(),
 		Percentiles: s.percentiles, HotWindow: s.history.Hot.LastWindow(),
-		Persistence: s.inspect.Persistence(), Role: s.cluster.Role, Groups: s.inspect.Groups,
-		MetaLeader: s.topology.MetaLeader(),
+		Persistence: s.inspect.Persistence(), Role: c.role, Groups: s.inspect.Groups,
+		MetaLeader: s.topology.MetaLeader(), Standalone: c.standalone,
 	}
 	d.Channels.Plain, d.Channels.Patterns, d.Channels.Sharded = s.hub.Sizes()
 	d.Tracking.Clients = int(s.trackers.Load())

@@ -60,13 +60,14 @@ type Proxy interface {
 	// offsets of its Places. Then it calls tell[i](nil), from any goroutine, maybe before Submit
 	// returns. It never blocks, keeps neither slice, and keeps nothing of a request once it has told.
 	//
-	// What goes wrong is an error reply in the op's place; r.Refuse is never called. An op whose
-	// keys are in several slots has one of them as its Slot. Ops without keys go to the only group,
-	// or get an error. A request with r.Waiting behaves as at the local group, but never ends by
-	// EndMoved or EndNewTerm.
+	// What goes wrong is an error reply in the op's place; r.Refuse is never called. Ops without
+	// keys go to the only group, or get an error. A request with r.Waiting behaves as at the local
+	// group, but never ends by EndMoved or EndNewTerm.
 	Submit(requests []*fsm.Request, tell []func(err error))
 	// Watch is Shard.Watch at the master of the key. An error has the text that the client sees.
 	Watch(ctx context.Context, database uint32, key []byte) (fsm.Watch, error)
+	// Unwatch ends watches that no EXEC is going to compare. It never blocks.
+	Unwatch(watches []fsm.Watch)
 	// Call runs a named handler at the present master of a group. It may run more than once.
 	Call(ctx context.Context, group slotmap.GroupID, name string, body []byte) ([]byte, error)
 }

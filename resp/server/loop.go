@@ -98,20 +98,41 @@ type loop struct {
 // worker gives connections their turns. The fields before turning belong to the goroutine that is
 // currently the worker.
 type worker struct {
-	loop     *loop
-	turns    []*Conn // the connections of the current pass
-	next     int     // index into turns
-	requests []*fsm.Request
-	answered []func(err error)
-	unproved []*Conn // whose reads need a proof
-	urgent   bool    // submit before the next turn, which may propose by itself (hangups.go)
-	standIn  *Conn   // the value of turning during a submit; nil: submit makes one
+	loop             *loop
+	turns            []*Conn // the connections of the current pass
+	next             int     // index into turns
+	local, forwarded batch   // the requests of this pass, for the Shard and for the Proxy
+	unproved         []*Conn // whose reads need a proof
+	urgent           bool    // submit before the next turn, which may propose by itself (hangups.go)
+	standIn          *Conn   // the value of turning during a submit; nil: submit makes one
 
 	// turning is the connection that has its turn. The goroutine that swaps it to nil stays the
 	// worker, or appoints the next one (handOn).
 	turning atomic.Pointer[Conn]
 	turned  atomic.Uint64 // turns so far
 	checked uint64        // turned at the last check
+}
+
+// batch is requests that are submitted together, and who is told their outcomes.
+type batch struct {
+	requests []*fsm.Request
+	answered []func(err error)
+}
+
+// emptied returns the batch's memory for another use.
+func (b batch) emptied() batch {
+	clear(b.requests)
+	clear(b.answered)
+	return batch{b.requests[:0], b.answered[:0]}
+}
+
+// add adds a request that concerns c to those of this pass.
+func (w *worker) add(c *Conn, r *fsm.Request, answered func(err error)) {
+	b := &w.local
+	if c.standalone {
+		b = &w.forwarded
+	}
+	b.requests, b.answered = append(b.requests, r), append(b.answered, answered)
 }
 
 // loopPart is what the loop keeps of a connection that it serves.
@@ -353,24 +374,27 @@ func (l *loop) refill() (more bool) {
 // hanging disk can block it, so it is timed like a turn. False: another goroutine is the worker
 // now.
 func (w *worker) submit() (works bool) {
-	if len(w.requests) == 0 {
+	if len(w.local.requests)+len(w.forwarded.requests) == 0 {
 		return true
 	}
 	// A worker that is replaced meanwhile keeps these. If its successor used the same stand-in, the
 	// swap below could succeed in the successor's place.
-	requests, answered, standIn := w.requests, w.answered, w.standIn
-	w.requests, w.answered, w.standIn, w.urgent = nil, nil, nil, false
+	s, local, forwarded, standIn := w.loop.srv, w.local, w.forwarded, w.standIn
+	w.local, w.forwarded, w.standIn, w.urgent = batch{}, batch{}, nil, false
 	if standIn == nil {
 		standIn = new(Conn)
 	}
 	w.begin(standIn)
-	w.loop.srv.shard.Submit(w.loop.srv.ctx, requests, answered)
+	if len(forwarded.requests) > 0 {
+		s.proxy.Submit(forwarded.requests, forwarded.answered)
+	}
+	if len(local.requests) > 0 {
+		s.shard.Submit(s.ctx, local.requests, local.answered)
+	}
 	if !w.turning.CompareAndSwap(standIn, nil) {
 		return false
 	}
-	clear(requests)
-	clear(answered)
-	w.requests, w.answered, w.standIn = requests[:0], answered[:0], standIn
+	w.local, w.forwarded, w.standIn = local.emptied(), forwarded.emptied(), standIn
 	return true
 }
 
@@ -396,14 +420,12 @@ func (w *worker) turn(c *Conn) (works bool) {
 	case err == nil && c.loop.unproved:
 		c.reads.requestProof()
 	case err == nil && c.loop.submitted && works:
-		w.requests = append(w.requests, c.pipeline.request)
-		w.answered = append(w.answered, c.loop.answered)
+		w.add(c, c.pipeline.request, c.loop.answered)
 		if c.loop.hungUp {
 			w.withdraw(c)
 		}
 	case err == nil && c.loop.submitted:
-		l.srv.shard.Submit(l.srv.ctx, []*fsm.Request{c.pipeline.request},
-			[]func(err error){c.loop.answered})
+		c.submit(c.pipeline.request, c.loop.answered)
 	case err == nil && !c.over():
 		l.takeBack(c)
 		if !c.loop.tryFree() {

@@ -175,7 +175,7 @@ func TestDeletionBehindALongCheckOfChannels(t *testing.T) {
 	_, _ = nc.Write([]byte("ACL SETUSER me on nopass +@all &*\r\nAUTH me x\r\nSUBSCRIBE c\r\n"))
 	f.pollUntil(func() bool { return f.server.hub.Count(pubsub.Channel, "c") == 1 })
 	all := func(string) bool { return true }
-	f.server.hub.Drop(pubsub.Channel, all, func(*Conn, string, int) { // it holds up each check
+	f.server.hub.Drop(pubsub.Channel, all, nil, func(*Conn, string, int) { // it holds up each check
 		off := []*slotmap.User{{Name: "me", Rules: "off"}}
 		f.topology.change(t, slotmap.ChangeUsers(off, nil, f.topology.Map().Version))
 		f.pollUntil(func() bool { return f.server.accounts.known.Load().m == f.topology.Map() })

@@ -128,8 +128,9 @@ func (tx *transaction) end() {
 	c.shared.watched.Store(0)
 }
 
-// endWatches ends the watches of absent keys.
+// endWatches ends the watches of absent keys, and those that the proxy keeps.
 func (tx *transaction) endWatches() {
+	tx.c.unwatch(tx.watch)
 	for _, absent := range tx.watched {
 		absent.End()
 	}
@@ -226,7 +227,7 @@ func (tx *transaction) checkOrder(q *call) (text string) {
 // reconsiderScripts decides once more, for EXEC, which of the queued scripts write. Since they were
 // queued this node may have become the master, or a function may have been replaced.
 func (tx *transaction) reconsiderScripts() {
-	if !tx.write && !tx.c.srv.shard.Leading() {
+	if !tx.write && !tx.c.standalone && !tx.c.srv.shard.Leading() {
 		return
 	}
 	for i := range tx.queue {
@@ -252,9 +253,12 @@ func execMulti(c *Conn, q *call) {
 		c.fail(resp.ErrExecAbort)
 		return
 	}
-	tx.failAppeared()
-	tx.failIncomparable()
-	c.tx.memory = 0 // the queue still counts while it runs, which may take long
+	if !c.standalone { // there the master of the keys does that
+		tx.failAppeared()
+		tx.failIncomparable()
+	}
+	c.tx.watch = nil // they end with the op
+	c.tx.memory = 0  // the queue still counts while it runs, which may take long
 	defer c.addMemory(-tx.memory)
 	c.tx.end()
 	op := fsm.Op{Spec: q.spec, Args: fsm.CloneArgs(q.args), Slot: tx.slot,
@@ -263,6 +267,7 @@ func execMulti(c *Conn, q *call) {
 	defer c.freeProcessor() // paceExec may take one
 	var ok bool
 	if op.Queue, ok = tx.ops(); !ok {
+		c.unwatch(op.Watch)
 		c.fail(errKilled)
 		return
 	}
@@ -272,7 +277,7 @@ func execMulti(c *Conn, q *call) {
 		op.Slot, op.WatchGates = fsm.ManySlots, len(op.Watch) > 0
 	}
 	own := places(op.Queue)
-	if op.IsWrite() {
+	if op.IsWrite() || c.standalone && (len(op.Watch) > 0 || len(own) < len(op.Queue)) {
 		execWrite(c, op, own)
 		return
 	}
@@ -288,10 +293,11 @@ func (tx *transaction) watchesElsewhere() bool {
 	})
 }
 
-// execWrite runs a transaction that goes through the log.
+// execWrite runs a transaction that goes through the log, or to the proxy.
 func execWrite(c *Conn, op fsm.Op, own []*fsm.Place) {
 	size := transactionSize(&op)
 	if size > maxWriteBytes {
+		c.unwatch(op.Watch)
 		c.fail(errTransactionTooLarge)
 		return
 	}
@@ -460,6 +466,9 @@ func (tx *transaction) watchKey(key []byte) (text string) {
 		return errTooManyWatched
 	}
 	note, absent, err := tx.observe(key)
+	if err != nil && c.standalone {
+		return resp.ErrorText(err)
+	}
 	if errors.Is(err, ErrNotOwned) && c.handover.awaitHandover(int32(slotmap.KeySlot(key))) {
 		note, absent, err = tx.observe(key)
 	}
@@ -479,6 +488,10 @@ func (tx *transaction) watchKey(key []byte) (text string) {
 // observe returns the state of a key, and a watch of it if it is absent.
 func (tx *transaction) observe(key []byte) (fsm.Watch, *fsm.AbsentWatch, error) {
 	c := tx.c
+	if c.standalone {
+		note, err := c.srv.proxy.Watch(c.ctx, c.session.database, key)
+		return note, nil, err
+	}
 	if len(tx.watch) == 0 {
 		tx.watchedState, tx.watchedFence = c.srv.inspect.Data().StateID(), c.srv.topology.Map().Fence
 	}
@@ -493,6 +506,7 @@ func (tx *transaction) observe(key []byte) (fsm.Watch, *fsm.AbsentWatch, error) 
 
 // forgetWatched truncates the list of watched keys to the length kept.
 func (tx *transaction) forgetWatched(kept int) {
+	tx.c.unwatch(tx.watch[kept:])
 	for _, note := range tx.watch[kept:] {
 		as := watchedKey{note.Database, string(note.Key)}
 		tx.watched[as].End()

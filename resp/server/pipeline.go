@@ -139,6 +139,9 @@ func (p *pipeline) begin() bool {
 	if c.out.Overflowed() || !p.writing.CompareAndSwap(writesNothing, writesNow) && c.dismissed() {
 		c.closing = true
 		c.out.SetMute(true) // the client would match later replies to the dropped commands
+		for i := range p.request.Ops {
+			c.unwatch(p.request.Ops[i].Watch)
+		}
 		p.recycle()
 		return false
 	}
@@ -152,7 +155,9 @@ func (p *pipeline) begin() bool {
 		p.since = time.Now()
 	}
 	p.request.W, p.request.Client, p.request.Refuse = c.out, c.id, p.refuse
-	if p.request.Evaluates() {
+	if c.standalone {
+		c.prepareForwarded(p.request)
+	} else if p.request.Evaluates() {
 		p.prepareScripted()
 	}
 	return true
@@ -199,7 +204,7 @@ func (p *pipeline) propose(r *fsm.Request) error {
 	c := p.c
 	c.yieldLoop()
 	p.proposes = true
-	err := c.srv.shard.Do(c.srv.ctx, r) // not c.ctx: a dismissed client is told the outcome
+	err := c.do(r)
 	p.proposes = false
 	return err
 }

@@ -117,7 +117,7 @@ func subscribeSharded(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	subscribeTo(pubsub.Sharded)(s, c, args, w)
 	v := s.routes()
 	lost := func(name []byte) bool { return !v.owns(slotmap.KeySlot(name)) }
-	if slices.ContainsFunc(args[1:], lost) {
+	if !c.standalone && slices.ContainsFunc(args[1:], lost) {
 		s.SlotsChanged()
 	}
 }
@@ -181,11 +181,12 @@ func writeSubscription(w *resp.Writer, word string, name []byte, count int) {
 }
 
 // SlotsChanged ends the subscriptions to channels whose slots this node's group has lost. The node
-// calls it when there is another map.
+// calls it when there is another map. Clients of the standalone port keep theirs.
 func (s *Server) SlotsChanged() {
 	v := s.routes()
 	gone := func(name string) bool { return !v.owns(slotmap.KeySlot([]byte(name))) }
-	s.hub.Drop(pubsub.Sharded, gone, func(c *Conn, name string, n int) {
+	stays := func(c *Conn) bool { return c.standalone }
+	s.hub.Drop(pubsub.Sharded, gone, stays, func(c *Conn, name string, n int) {
 		c.shared.setFlag(flagUnsubscribed, true)
 		c.push(newMessage(func(w *resp.Writer) {
 			writeSubscription(w, "sunsubscribe", []byte(name), n)

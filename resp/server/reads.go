@@ -82,10 +82,7 @@ type peeked struct {
 // run answers r.one directly.
 func (r *reads) run(replica bool) {
 	c := r.c
-	r.prefetch()
-	if c.session.known != c.srv.users() { // it may have waited for the client's earlier writes
-		c.dismissIfRevoked(r.one)
-	}
+	r.prepare()
 	mark, errorsBefore := c.out.Len(), c.out.Errors()
 	if c.dismissed() || replica && !r.glance() || !replica && !r.peek() {
 		r.prove()
@@ -106,6 +103,27 @@ func (r *reads) run(replica bool) {
 		}
 	case r.one.Queue != nil && c.out.Errors() != errorsBefore && !c.out.Overflowed():
 		c.countErrors([]fsm.Op{r.one}, c.out.Bytes()[mark:])
+	}
+}
+
+// runQuick answers r.one, which is no transaction, if that takes only a peek. It reports whether it
+// did.
+func (r *reads) runQuick() (answered bool) {
+	c := r.c
+	r.prepare()
+	mark := c.out.Len()
+	if c.dismissed() || !r.peek() {
+		return false
+	}
+	c.countFailure(mark)
+	return true
+}
+
+// prepare is called before r.one is answered.
+func (r *reads) prepare() {
+	r.prefetch()
+	if c := r.c; c.session.known != c.srv.users() { // it may have waited for earlier writes
+		c.dismissIfRevoked(r.one)
 	}
 }
 
@@ -236,6 +254,10 @@ func (r *reads) runProved(op *fsm.Op, replica bool) (text string) {
 		return errKilled
 	}
 	c.yieldLoop()
+	if c.standalone {
+		c.forwardOne(op)
+		return ""
+	}
 	mark, options := c.out.Len(), ReadOptions{Replica: replica, ReadIndex: &r.readIndex}
 	err := c.srv.shard.Read(c.ctx, op, c.out, options)
 	if errors.Is(err, ErrNotOwned) && c.handover.awaitHandover(slotOfOp(op)) {

@@ -53,7 +53,7 @@ func (r *refusals) count(rejected bool) {
 // review is called before the replies are sent, and reports whether they may leave now. If not, the
 // connection goes on reading, and is notified when it should ask again.
 func (r *refusals) review() (send bool) {
-	if r.c.out.Errors() > 0 && !r.settle() {
+	if r.c.out.Errors() > 0 && !r.c.standalone && !r.settle() {
 		return false
 	}
 	if r.timer != nil {

@@ -36,9 +36,6 @@ const (
 
 // roleCommands are ROLE, WAIT and WAITAOF, and the commands that a cluster refuses.
 func roleCommands() []front {
-	refuse := func(text string) runner {
-		return func(_ *Server, _ *Conn, _ [][]byte, w *resp.Writer) { w.Error(text) }
-	}
 	return []front{
 		{run: role, spec: &command.Spec{
 			Name: "role", Arity: 1, Since: "2.8.12", Group: "server",
@@ -62,26 +59,26 @@ func roleCommands() []front {
 			Complexity: "O(1)",
 			Tips:       []string{"request_policy:all_shards", "response_policy:agg_min"},
 		}},
-		{run: refuse(errSwapDB), spec: &command.Spec{
+		{run: refuse(errSwapDB), standalone: refuse(errStandaloneSwapDB), spec: &command.Spec{
 			Name: "swapdb", Arity: 3, Flags: command.Write | command.Fast, Since: "4.0.0",
 			Group: "server", Also: []string{"keyspace", "dangerous"},
 			Summary:    "Is refused in a cluster",
 			Complexity: "O(1)",
 		}},
-		{run: refuse(errReplicaOf), spec: &command.Spec{
+		{run: refuse(errReplicaOf), standalone: standaloneReplicaOf, spec: &command.Spec{
 			Name: "replicaof", Arity: 3, Flags: flagsChange | command.NoScript, Since: "5.0.0",
 			Group:      "server",
 			Summary:    "Is refused in a cluster: see CLUSTER REPLICATE",
 			Complexity: "O(1)",
 		}},
-		{run: refuse(errReplicaOf), spec: &command.Spec{
+		{run: refuse(errReplicaOf), standalone: standaloneReplicaOf, spec: &command.Spec{
 			Name: "slaveof", Arity: 3, Flags: flagsChange | command.NoScript, Since: "1.0.0",
 			Group:           "server",
 			Summary:         "Is refused in a cluster: see CLUSTER REPLICATE",
 			Complexity:      "O(1)",
 			DeprecatedSince: "5.0.0", ReplacedBy: "`REPLICAOF`",
 		}},
-		{run: refuse(errFailover), spec: &command.Spec{
+		{run: refuse(errFailover), standalone: refuse(errStandaloneFailover), spec: &command.Spec{
 			Name: "failover", Arity: -1, Flags: flagsAdmin | command.NoScript, Since: "6.2.0",
 			Group:      "server",
 			Summary:    "Is refused in a cluster: see CLUSTER FAILOVER",
@@ -90,8 +87,8 @@ func roleCommands() []front {
 	}
 }
 
-func role(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
-	r := s.cluster.Role()
+func role(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
+	r := c.role()
 	r.Write(w)
 }
 

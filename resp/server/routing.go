@@ -247,6 +247,9 @@ func apart(m *slotmap.Map, op *fsm.Op) bool {
 	return !ownsAll(m, owner, op.Args, keys)
 }
 
+// crossSlots reports whether the keys of a command may be in several slots of one group.
+func (c *Conn) crossSlots() bool { return c.standalone || c.srv.crossSlots() }
+
 // oneGroup reports whether a command may use its keys together although they are in several slots:
 // all of these are one group's, and the configuration allows it.
 func (q *call) oneGroup(c *Conn) bool {
@@ -273,7 +276,7 @@ func ownsAll(m *slotmap.Map, owner slotmap.GroupID, args [][]byte, keys []int) b
 
 // opSlot returns the slot of a call's op.
 func (q *call) opSlot(c *Conn) int32 {
-	if q.cross || q.spec.Flags.Has(command.Script) && q.mayUseAllSlots(c.srv) {
+	if q.cross || q.spec.Flags.Has(command.Script) && q.mayUseAllSlots(c) {
 		return fsm.ManySlots
 	}
 	return q.slot

@@ -329,9 +329,10 @@ func readsFcall(c *Conn, args [][]byte) bool {
 
 // mayUseAllSlots reports whether a script or function may use all slots that are served here,
 // by the configuration or by its own flag.
-func (q *call) mayUseAllSlots(s *Server) bool {
+func (q *call) mayUseAllSlots(c *Conn) bool {
+	s := c.srv
 	switch m := s.topology.Map(); {
-	case s.crossSlots():
+	case c.crossSlots():
 		return true
 	case q.spec.Program == command.FunctionName:
 		f := m.Function(string(q.args[1]))

@@ -16,7 +16,8 @@
 // The way of a command: conn.go reads and parses, dispatch.go passes it through the checks and
 // chooses who runs it, routing.go says whether it runs on this node, pipeline.go gathers writes and
 // the commands after them into one request, reads.go answers what is only read. output.go tells how
-// replies and all else get to the client, waiting.go what becomes of commands that wait.
+// replies and all else get to the client, waiting.go what becomes of commands that wait, and
+// standalone.go what differs on the standalone port.
 package server
 
 import (
@@ -98,27 +99,28 @@ type Server struct {
 	history  measure.History
 	started  time.Time
 
-	table        *command.Table // every command, the frontend's too
-	fronts       map[*command.Spec]*front
-	checks       []check
-	scripts      *scripts.Handler
-	scriptsDebug atomic.Bool // see DEBUG SET-DISABLE-DENY-SCRIPTS
-	pause        pause
-	reserved     atomic.Pointer[reservation] // nil: no long write keeps others from its keys
-	computing    processors.Long             // for commands that compute
-	compiling    processors.Long             // for scripts
-	matching     processors.Long             // for PUBSUB CHANNELS (activeChannels)
-	publishing   processors.Long             // for messages with many subscribers
-	rounds       processors.Short            // for connections with their own goroutine (loop.go)
-	executing    processors.Short            // for long transactions (Conn.paceExec)
-	handshakes   *processors.Long            // for TLS (tls.go)
-	syncs        permits                     // for files of SYNC (replication.go)
-	migrations   permits                     // one MIGRATE to another server at a time
-	rewriting    permits                     // one CONFIG REWRITE or ACL SAVE at a time
-	monitors     monitors
-	hub          *pubsub.Hub[*Conn] // who listens to which channels (publish.go)
-	peers        Peers
-	dialer       Dialer
+	table            *command.Table // every command, the frontend's too
+	fronts           map[*command.Spec]*front
+	checks           []check
+	standaloneChecks []check
+	scripts          *scripts.Handler
+	scriptsDebug     atomic.Bool // see DEBUG SET-DISABLE-DENY-SCRIPTS
+	pause            pause
+	reserved         atomic.Pointer[reservation] // nil: no long write keeps others from its keys
+	computing        processors.Long             // for commands that compute
+	compiling        processors.Long             // for scripts
+	matching         processors.Long             // for PUBSUB CHANNELS (activeChannels)
+	publishing       processors.Long             // for messages with many subscribers
+	rounds           processors.Short            // for connections with their own goroutine (loop.go)
+	executing        processors.Short            // for long transactions (Conn.paceExec)
+	handshakes       *processors.Long            // for TLS (tls.go)
+	syncs            permits                     // for files of SYNC (replication.go)
+	migrations       permits                     // one MIGRATE to another server at a time
+	rewriting        permits                     // one CONFIG REWRITE or ACL SAVE at a time
+	monitors         monitors
+	hub              *pubsub.Hub[*Conn] // who listens to which channels (publish.go)
+	peers            Peers
+	dialer           Dialer
 
 	events      *fsm.Events // see events.go
 	undelivered undelivered
@@ -170,6 +172,7 @@ func New(d Deps) (*Server, error) {
 		syncs: make(permits, maxSyncs), migrations: make(permits, 1), rewriting: make(permits, 1),
 		hub: pubsub.New(func(c *Conn, yes bool) { c.shared.setFlag(flagPubSub, yes) }),
 	}
+	s.standaloneChecks = standaloneChecks()
 	if s.dialer == nil {
 		s.dialer = dialTCP
 	}

@@ -77,11 +77,13 @@ func connectionCommands() []front {
 		{spec: spec("reset", 1, anybody, "connection", "6.2.0",
 			"Makes the connection like a new one"), run: reset, unqueued: true, listening: true},
 		{spec: spec("readonly", 1, always, "cluster", "3.0.0",
-			"Lets a replica serve this connection's reads"), run: readonly},
+			"Lets a replica serve this connection's reads"), run: readonly,
+			standalone: refuse(errNoCluster)},
 		{spec: spec("readwrite", 1, always, "cluster", "3.0.0", "Takes READONLY back"),
-			run: readwrite},
+			run: readwrite, standalone: refuse(errNoCluster)},
 		{spec: spec("asking", 1, 0, "cluster", "3.0.0",
-			"Announces a command that was redirected by ASK"), run: asking},
+			"Announces a command that was redirected by ASK"), run: asking,
+			standalone: refuse(errNoCluster)},
 	}
 }
 
@@ -324,7 +326,7 @@ func refuseName(name []byte) (text string) {
 // describe writes what HELLO tells about the server.
 func (s *Server) describe(c *Conn, w *resp.Writer) {
 	role := "replica"
-	if s.shard.Leading() {
+	if c.standalone || s.shard.Leading() {
 		role = "master"
 	}
 	fields, zone := 7, s.cfg.Load().Cluster.Announce.Zone
@@ -341,7 +343,7 @@ func (s *Server) describe(c *Conn, w *resp.Writer) {
 	w.BulkString("id")
 	w.Int(c.id)
 	w.BulkString("mode")
-	w.BulkString("cluster")
+	w.BulkString(c.mode())
 	w.BulkString("role")
 	w.BulkString(role)
 	w.BulkString("modules")

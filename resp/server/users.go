@@ -529,7 +529,7 @@ type userCheck func(c *Conn, u *acl.User) bool
 
 // closeGone closes the connections whose user was deleted or fails the check. The caller passes the
 // result to withdrawAll.
-func (s *Server) closeGone(allowed userCheck) (withdrawals []fsm.Op) {
+func (s *Server) closeGone(allowed userCheck) withdrawals {
 	stays := func(c *Conn) bool { return s.mayStay(c, allowed) }
 	return dismissAll(slices.DeleteFunc(s.allClients(), stays))
 }

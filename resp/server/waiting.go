@@ -356,9 +356,12 @@ func withdrawal(client *fsm.Waiting, how fsm.Ending) *fsm.Request {
 
 // endWaiter ends the wait of a command in the log, and reports whether it did: it may have ended by
 // itself before.
-func (s *Server) endWaiter(ctx context.Context, client *fsm.Waiting, how fsm.Ending) (bool, error) {
-	r := withdrawal(client, how)
-	if err := s.shard.Do(ctx, r); err != nil {
+func (c *Conn) endWaiter(ctx context.Context, client *fsm.Waiting, how fsm.Ending) (bool, error) {
+	r, do := withdrawal(client, how), c.srv.shard.Do
+	if c.standalone {
+		do = c.srv.forwardWithdrawal
+	}
+	if err := do(ctx, r); err != nil {
 		return false, err
 	}
 	return string(r.W.Bytes()) == ":1\r\n", nil
@@ -370,7 +373,11 @@ func (s *Server) release(p *parked) {
 	if p.ready.Load() {
 		return
 	}
-	_, err := s.endWaiter(s.ctx, p.waiter, fsm.EndNewTerm)
+	if p.c.standalone { // like a Redis that stops, it closes the connection without an error
+		_, _ = p.c.endWaiter(s.ctx, p.waiter, fsm.EndGone)
+		return
+	}
+	_, err := p.c.endWaiter(s.ctx, p.waiter, fsm.EndNewTerm)
 	if err != nil && !errors.Is(err, ErrNotRun) {
 		p.answer(func(w *resp.Writer) { w.Error(resp.ErrIndeterminate) })
 	}
@@ -381,7 +388,7 @@ func (s *Server) release(p *parked) {
 // still open on this side: what was pushed meanwhile goes there. If the wait cannot be ended now,
 // for whatever reason, a push may still serve it.
 func (s *Server) endWaitBeforeClose(p *parked) {
-	if _, err := s.endWaiter(s.ctx, p.waiter, fsm.EndGone); err != nil {
+	if _, err := p.c.endWaiter(s.ctx, p.waiter, fsm.EndGone); err != nil {
 		p.answer(func(w *resp.Writer) { w.Error(resp.ErrIndeterminate) })
 		s.wg.Go(func() { s.endGoneWait(p) })
 	}
@@ -391,7 +398,7 @@ func (s *Server) endWaitBeforeClose(p *parked) {
 // retries until the wait has ended; if another member now leads, its first entry ends all waits.
 func (s *Server) endGoneWait(p *parked) {
 	for !p.ended.Load() {
-		_, err := s.endWaiter(s.ctx, p.waiter, fsm.EndGone)
+		_, err := p.c.endWaiter(s.ctx, p.waiter, fsm.EndGone)
 		if err == nil || !sleep(s.ctx, goneWaitPause) {
 			return
 		}

@@ -33,6 +33,8 @@ type Data struct {
 	RunID   string // 40 hex digits
 	Started time.Time
 
+	Standalone bool // the client came to the standalone port
+
 	Clients  int
 	Channels Channels
 	Programs Programs
@@ -184,7 +186,7 @@ func sections() []section {
 		{name: "errorstats", title: "Errorstats", write: writeErrorStats},
 		{name: "latencystats", title: "Latencystats", extra: true, write: writeLatencyStats},
 		{name: "cluster", title: "Cluster",
-			write: func(_ *Data, b *text) { b.put("cluster_enabled", 1) }},
+			write: func(d *Data, b *text) { b.flag("cluster_enabled", !d.Standalone) }},
 		{name: "keyspace", title: "Keyspace", write: writeKeyspace},
 		{name: "raft", title: "Raft", write: writeRaft},
 		{name: "hotkeys", title: "Hotkeys", extra: true, write: writeHotKeys},

@@ -1,6 +1,7 @@
 package info
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"os"
@@ -24,7 +25,11 @@ func writeServer(d *Data, b *text) {
 	b.flag("redis_git_dirty", dirty)
 	b.put("redis_build_id", "redoubt")
 	b.put("redoubt_version", config.Version)
-	b.put("redis_mode", "cluster")
+	mode, port := "cluster", cfg.Network.Port
+	if d.Standalone {
+		mode, port = "standalone", cmp.Or(cfg.Standalone.Port, cfg.Standalone.TLSPort)
+	}
+	b.put("redis_mode", mode)
 	b.put("os", osName())
 	b.put("arch_bits", strconv.IntSize)
 	b.put("multiplexing_api", "netpoll")
@@ -32,7 +37,7 @@ func writeServer(d *Data, b *text) {
 	b.put("process_id", os.Getpid())
 	b.put("process_supervised", cfg.Process.Supervised)
 	b.put("run_id", d.RunID)
-	b.put("tcp_port", cfg.Network.Port)
+	b.put("tcp_port", port)
 	b.put("server_time_usec", time.Now().UnixMicro())
 	b.put("uptime_in_seconds", int64(up.Seconds()))
 	b.put("uptime_in_days", int64(up.Hours())/hoursPerDay)

@@ -202,23 +202,30 @@ func (h *Hub[S]) Counts(s S) (channels, patterns, sharded int) {
 	return 0, 0, 0
 }
 
-// Drop removes all subscriptions to the names for which gone returns true. It calls left for each,
+// Drop removes all subscriptions to the names for which gone returns true, but for those of
+// subscribers for which stays, if it is not nil, returns true. It calls left for each,
 // in the order of names, with the number that the subscriber still has.
-func (h *Hub[S]) Drop(k Kind, gone func(name string) bool, left func(s S, name string, n int)) {
+func (h *Hub[S]) Drop(
+	k Kind, gone func(name string) bool, stays func(S) bool, left func(s S, name string, n int),
+) {
 	names := slices.DeleteFunc(h.listened(k), func(name string) bool { return !gone(name) })
 	slices.Sort(names)
 	for some := range slices.Chunk(names, maxAtOnce) {
-		h.drop(k, some, left)
+		h.drop(k, some, stays, left)
 	}
 }
 
-func (h *Hub[S]) drop(k Kind, names []string, left func(s S, name string, n int)) {
+func (h *Hub[S]) drop(
+	k Kind, names []string, stays func(S) bool, left func(s S, name string, n int),
+) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, name := range names {
 		if all := h.listeners[k][name]; all != nil {
 			for s := range all.members {
-				left(s, name, h.unsubscribe(s, k, name))
+				if stays == nil || !stays(s) {
+					left(s, name, h.unsubscribe(s, k, name))
+				}
 			}
 		}
 	}

@@ -29,7 +29,7 @@ func TestHub(t *testing.T) {
 	if h.Unsubscribe("carl", Channel, "a") != 0 || h.Unsubscribe("ann", Channel, "b") != 2 {
 		t.Error("whoever has no subscription loses one")
 	}
-	h.Drop(Sharded, func(name string) bool { return name == "a" }, func(s, name string, n int) {
+	h.Drop(Sharded, func(name string) bool { return name == "a" }, nil, func(s, name string, n int) {
 		told = append(told, fmt.Sprint(s, " lost ", name, ", has ", n))
 	})
 	if got, want := h.Weight("ann"), 2*subscriptionBytes+len("a")+2*len("a*"); got != want {
