@@ -29,6 +29,13 @@ type keyCopy struct {
 	frozen  *keyspace.Frozen   // for commands that read keys which they do not name
 	sources []source           // the originals of the copies in keys
 	slot    *slotSource        // likewise, if keys has a whole slot
+	gates   *gateCopy          // with frozen, for Op.readsGates
+}
+
+// gateCopy is the gates of all slots and their epochs, as they were at one moment.
+type gateCopy struct {
+	gates  [slotmap.SlotCount]Gate
+	epochs [slotmap.SlotCount]uint64
 }
 
 // maxCopied is the most commands that a transaction may have to run on a copy. Copying many keys
@@ -89,6 +96,9 @@ func (m *Machine) copyKeys(r *runner, op *Op, now int64) ViewResult {
 	if op.touches(allSlots) {
 		r.keyCopy.frozen = m.keys.Freeze()
 		r.ctx.Frozen = r.keyCopy.frozen
+		if op.readsGates() {
+			r.keyCopy.gates = &gateCopy{m.gates, m.epochs}
+		}
 		return Served
 	}
 	if r.keyCopy.keys == nil {
@@ -130,7 +140,7 @@ func (s *keyCopy) copySlot(all *keyspace.Keyspace, slot uint16, database uint32)
 
 func (s *keyCopy) release() {
 	clear(s.sources)
-	s.sources, s.slot = s.sources[:0], nil
+	s.sources, s.slot, s.gates = s.sources[:0], nil, nil
 	if s.frozen != nil {
 		s.frozen.Release()
 		s.frozen = nil

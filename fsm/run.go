@@ -266,6 +266,9 @@ func (r *runner) runCommand(op *Op, w *resp.Writer) {
 	c.Args, c.W = op.Args, w
 	c.Untouched = op.NoTouch
 	r.place(c, op.Slot, op.Database)
+	if c.Gate = nil; op.readsGates() {
+		c.Gate = r.gate
+	}
 	if scripting(op.Spec) {
 		r.runScript(op)
 	} else {

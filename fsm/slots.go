@@ -49,6 +49,17 @@ func (r *runner) admit(op *Op) (ok bool) {
 // even by eviction: another group has them, or is about to.
 func (m *Machine) serves(slot uint16) bool { return m.gates[slot] == GateOwned }
 
+// readsGates reports whether a command over all slots was sent to the owner of one of them.
+func (op *Op) readsGates() bool { return allSlots(op.Spec) && op.Slot >= 0 }
+
+// gate is command.Ctx.Gate.
+func (r *runner) gate(slot uint16) (epoch uint64, open bool) {
+	if c := r.keyCopy.gates; c != nil {
+		return c.epochs[slot], c.gates[slot] == GateOwned
+	}
+	return r.m.epochs[slot], r.m.serves(slot)
+}
+
 // slotLocks are the locks of slots that the applier holds.
 type slotLocks struct {
 	all  bool

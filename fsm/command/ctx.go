@@ -55,6 +55,9 @@ type Ctx struct {
 	Looked, Before int
 	// Frozen is such a copy of all keys, for commands without keys; nil: Keys has them.
 	Frozen *keyspace.Frozen
+	// Gate is set for a command without keys that was sent to the owner of a slot: see
+	// scan_cluster.go. It returns the epoch of a slot's gate, and whether the group serves the slot.
+	Gate func(slot uint16) (epoch uint64, open bool)
 
 	// Prepared, if set, returns the value that a write is about to build, provided it was built in
 	// advance. OnBuilt is set during that advance run and receives the value. See build.

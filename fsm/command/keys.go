@@ -469,8 +469,19 @@ func runScan(c *Ctx, s keyScan) {
 	if c.TooLong(min(s.count, c.Len())) {
 		return
 	}
+	var next uint64
 	var found [][]byte
-	next := c.Scan(s.cursor, s.count, func(key []byte, v keyspace.Value, expire int64) {
+	if c.Gate != nil {
+		next, found = s.scanCluster(c)
+	} else {
+		next, found = s.scan(c, s.cursor)
+	}
+	s.write(c, next, found)
+}
+
+// scan visits the keys from a cursor of the keyspace on, and returns those that pass the options.
+func (s *keyScan) scan(c *Ctx, cursor uint64) (next uint64, found [][]byte) {
+	next = c.Scan(cursor, s.count, func(key []byte, v keyspace.Value, expire int64) {
 		if !s.matches(c, key) {
 			return
 		}
@@ -481,7 +492,7 @@ func runScan(c *Ctx, s keyScan) {
 			found = append(found, key)
 		}
 	})
-	s.write(c, next, found)
+	return next, found
 }
 
 // matchesType reports whether the value passes TYPE; an unknown type matches none.
