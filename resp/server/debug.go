@@ -1,8 +1,10 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +17,9 @@ import (
 
 // DEBUG is for tests; passProtected enforces enable-debug-command. It has the subcommands that
 // Redis' test suite uses against an external server, as far as they make sense here.
+//
+// On a standalone port those that look at keys run at the keys' master, POPULATE writes to all
+// groups, and SET-ACTIVE-EXPIRE holds for all nodes. The others concern this node.
 
 const (
 	maxSleepSeconds = math.MaxInt32 // of DEBUG SLEEP
@@ -23,7 +28,9 @@ const (
 	errReloadOptions = "ERR DEBUG RELOAD takes no options here"
 	errProtocolType  = "ERR Wrong protocol type name. Please use one of the following: " +
 		"string|integer|double|bignum|null|array|set|map|attrib|push|verbatim|true|false"
-	errPushRESP2 = "ERR RESP2 is not supported by this command"
+	errPushRESP2   = "ERR RESP2 is not supported by this command"
+	errDebugGroups = "ERR this subcommand looks at the keys of one master: " +
+		"send it to the cluster port of each"
 )
 
 func debugCommands() []front {
@@ -117,14 +124,71 @@ func debugNode(s *Server, c *Conn, sub string, args [][]byte, w *resp.Writer) {
 	if sub == "SET-ACTIVE-EXPIRE" {
 		on, _ := command.ParseInt(args[2])
 		s.admin.SetActiveExpire(on != 0)
+		if c.standalone {
+			callActiveExpire.ask(c.ctx, s, on != 0)
+		}
 		w.OK()
 		return
 	}
 	answerAdmin(w, s.admin.Reload(c.Context()))
 }
 
+const (
+	callActiveExpire nodeCall[bool, nothing]           = "debug.active-expire"
+	callDebugKeys    masterCall[debugQuestion, []byte] = "debug.keys"
+)
+
+func (s *Server) answerActiveExpire(_ context.Context, on bool) (nothing, error) {
+	s.admin.SetActiveExpire(on)
+	return nothing{}, nil
+}
+
+// debugQuestion is a subcommand that inspects keys. The answer is its reply.
+type debugQuestion struct {
+	Args     [][]byte `json:"args"`
+	Database uint32   `json:"database"`
+	Proto    int      `json:"proto"`
+}
+
+func (s *Server) answerDebugKeys(ctx context.Context, q debugQuestion) ([]byte, error) {
+	if len(q.Args) < 2 || command.DebugSpec(q.Args) == nil {
+		return nil, errors.New(resp.ErrSyntax)
+	}
+	var w resp.Writer
+	w.SetProto(q.Proto)
+	op := fsm.Op{Spec: command.DebugSpec(q.Args), Args: q.Args, Slot: fsm.NoSlot, Database: q.Database}
+	err := s.shard.Read(ctx, &op, &w, ReadOptions{})
+	return w.Bytes(), err
+}
+
+// debugKeysAtMaster is debugKeys for a standalone port.
+func debugKeysAtMaster(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
+	m := s.topology.Map()
+	var groups []slotmap.GroupID
+	for _, key := range args[2:] {
+		groups = append(groups, m.Owner(slotmap.KeySlot(key)))
+	}
+	if len(groups) == 0 {
+		groups = groupsWithSlots(m)
+	}
+	if groups = slices.Compact(groups); len(groups) != 1 {
+		w.Error(errDebugGroups)
+		return
+	}
+	question := debugQuestion{args, c.session.database, c.session.proto}
+	if reply, err := callDebugKeys.ask(c.ctx, s, groups[0], question); err != nil {
+		w.Error(resp.ErrorText(err))
+	} else {
+		w.Raw(reply)
+	}
+}
+
 // debugKeys runs a subcommand that inspects keys, as a read of the state machine.
 func debugKeys(s *Server, c *Conn, spec *command.Spec, args [][]byte, w *resp.Writer) {
+	if c.standalone {
+		debugKeysAtMaster(s, c, args, w)
+		return
+	}
 	op := fsm.Op{Spec: spec, Args: args, Slot: fsm.NoSlot, Database: c.session.database}
 	err := s.shard.Read(c.Context(), &op, w, ReadOptions{Replica: !s.shard.Leading()})
 	if err != nil {

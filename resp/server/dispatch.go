@@ -65,7 +65,7 @@ func (c *Conn) dispatch(args [][]byte) {
 	q.asking = c.session.asking
 	text := q.passChecks(c)
 	if q.write && c.wroteTo == 0 && text == "" {
-		c.wroteTo = c.srv.inspect.Data().StateID()
+		c.noteWrite(q.slot)
 	}
 	switch {
 	case c.blocking.postponed():

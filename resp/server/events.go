@@ -1,12 +1,14 @@
 package server
 
 import (
+	"context"
 	"strconv"
 	"strings"
 	"sync"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/resp/server/keyfeed"
 	"github.com/redoubtdb/redoubt/resp/server/pubsub"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -17,6 +19,12 @@ import (
 // clients, with the event names that Redis replicas use. The state machine produces only the kinds
 // of events that are needed, and only queues them (deliverLater). So notifications arrive in the
 // order of the writes, but possibly after the writer's reply.
+//
+// That is for the clients of the cluster port. Those of standalone ports get the events of all
+// groups, and only from the masters, also of this node's own group. So each event comes once, and
+// under a master's name for it. The Server adds its events to a feed, and follows the feeds of all
+// masters while such a client tracks keys or may be subscribed to notifications (package keyfeed).
+// This node's notify-keyspace-events decides what they get.
 
 var _ fsm.Listener = (*Server)(nil)
 
@@ -44,13 +52,15 @@ func (n *notified) wants(class byte) bool {
 func (s *Server) updateWanted() {
 	s.updating.Lock()
 	defer s.updating.Unlock()
-	n, wanted := parseNotified(s.cfg.Load().Clients.KeyspaceEvents), fsm.Wanted(0)
+	n, wanted := parseNotified(s.cfg.Load().Clients.KeyspaceEvents), s.remote.feed.Wanted()
 	s.notified.Store(n)
-	if s.trackers.Load() == 0 {
-		s.tracked.Clear() // safe: a new tracking client locks s.updating before its first read
+	for _, t := range []*trackers{&s.tracked, &s.remote.tracked} {
+		if t.clients.Load() == 0 {
+			t.Clear() // safe: a new tracking client locks s.updating before its first read
+		}
 	}
 	notifies := func(class rune) bool { return n.wants(byte(class)) }
-	if s.trackers.Load() > 0 || strings.ContainsFunc(eventClasses, notifies) {
+	if s.tracked.clients.Load() > 0 || strings.ContainsFunc(eventClasses, notifies) {
 		wanted |= fsm.WantChanges
 	}
 	if n.wants(command.EventNew.Class()) {
@@ -64,7 +74,8 @@ func (s *Server) updateWanted() {
 
 // KeyEvents implements fsm.Listener.
 func (s *Server) KeyEvents(events []fsm.KeyEvent) {
-	n, tracked, size := s.notified.Load(), s.trackers.Load() > 0, 0
+	s.remote.feed.Add(events)
+	n, tracked, size := s.notified.Load(), s.tracked.clients.Load() > 0, 0
 	if !tracked && !n.keyspace && !n.keyevent {
 		return
 	}
@@ -73,7 +84,7 @@ func (s *Server) KeyEvents(events []fsm.KeyEvent) {
 	}
 	s.deliverLater(size, func() {
 		if tracked {
-			s.invalidateChanged(events)
+			s.tracked.invalidateChanged(events)
 		}
 		replica := !s.shard.Leading()
 		for _, e := range events {
@@ -81,32 +92,81 @@ func (s *Server) KeyEvents(events []fsm.KeyEvent) {
 				e.Event = e.Event.OnReplica()
 			}
 			if e.Read == nil && !e.Past && n.wants(e.Event.Class()) {
-				s.notify(n, e)
+				s.notify(clusterPorts, n, e)
 			}
 		}
 	})
 }
 
-// notify sends the notifications of an event.
-func (s *Server) notify(n *notified, e fsm.KeyEvent) {
+// notify sends the notifications of an event to the clients of some ports.
+func (s *Server) notify(on ports, n *notified, e fsm.KeyEvent) {
 	at := "@" + strconv.FormatUint(uint64(e.Database), 10) + "__:"
 	if n.keyspace {
-		s.deliver(false, append([]byte("__keyspace"+at), e.Key...), []byte(e.Event))
+		s.deliverOn(on, false, append([]byte("__keyspace"+at), e.Key...), []byte(e.Event))
 	}
 	if n.keyevent {
-		s.deliver(false, []byte("__keyevent"+at+string(e.Event)), e.Key)
+		s.deliverOn(on, false, []byte("__keyevent"+at+string(e.Event)), e.Key)
 	}
 }
 
 // KeysReplaced implements fsm.Listener.
 func (s *Server) KeysReplaced(first, last uint16) {
-	switch {
-	case s.trackers.Load() == 0:
-	case first == 0 && last == slotmap.SlotCount-1:
-		s.deliverLater(0, s.invalidateEverything)
-	default:
-		s.deliverLater(0, func() { s.invalidateSlots(first, last) })
+	s.remote.feed.Replaced(first, last)
+	if s.tracked.clients.Load() > 0 {
+		s.deliverLater(0, func() { s.tracked.invalidateSlots(first, last) })
 	}
+}
+
+const callKeyEvents masterCall[keyfeed.Request, keyfeed.Answer] = "keys.events"
+
+// answerKeyEvents gives a follower the events of the group that this node leads. If it has stopped
+// leading they may be of a later term, which the follower gets from the next master.
+func (s *Server) answerKeyEvents(ctx context.Context, r keyfeed.Request) (keyfeed.Answer, error) {
+	a := s.remote.feed.Read(ctx, r)
+	if !s.shard.Leading() {
+		return keyfeed.Answer{}, ErrNotMaster
+	}
+	return a, nil
+}
+
+// askKeyEvents is keyfeed.Deps.Read.
+func (s *Server) askKeyEvents(
+	ctx context.Context, group slotmap.GroupID, r keyfeed.Request,
+) (keyfeed.Answer, error) {
+	return callKeyEvents.ask(ctx, s, group, r)
+}
+
+// interest returns the events that the clients of standalone ports need.
+func (s *Server) interest() (i keyfeed.Interest) {
+	i.Changes = s.remote.tracked.clients.Load() > 0
+	if n := s.notified.Load(); s.remote.listeners.keys.Load() > 0 && (n.keyspace || n.keyevent) {
+		i.Classes = n.classes
+	}
+	return i
+}
+
+// deliverRemote gives the events of a master to the clients of standalone ports.
+func (s *Server) deliverRemote(events []keyfeed.Event) {
+	n, t := s.notified.Load(), &s.remote.tracked
+	var changed []fsm.KeyEvent
+	for _, e := range events {
+		if e.Slots != nil {
+			t.invalidateChanged(changed)
+			t.invalidateSlots(e.Slots.Start, e.Slots.End)
+			changed = nil
+			continue
+		}
+		event := fsm.KeyEvent{
+			Event: e.Name, Database: e.Database, Key: e.Key, Client: e.Client - s.remote.clientBase,
+		}
+		if n.wants(e.Name.Class()) {
+			s.notify(standalonePorts, n, event)
+		}
+		if t.clients.Load() > 0 {
+			changed = append(changed, event)
+		}
+	}
+	t.invalidateChanged(changed)
 }
 
 // Receivers implements fsm.Listener.
@@ -171,7 +231,7 @@ func (s *Server) deliverQueued() {
 		}
 		if lost > 0 {
 			s.log.Warn("there are more changes of keys than clients can be told of", "lost", lost)
-			s.invalidateEverything()
+			s.tracked.invalidateEverything()
 		}
 	}
 }

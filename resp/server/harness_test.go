@@ -253,6 +253,10 @@ func (p *fakePeers) Publish(sharded bool, channel, message []byte) {
 	p.sent = append(p.sent, fmt.Sprintf("%t %s %s", sharded, channel, message))
 }
 
+func (*fakePeers) WantShardMessages(context.Context)            {}
+func (*fakePeers) Ask(context.Context, string, []byte) [][]byte { return nil }
+func (*fakePeers) Handle(string, CallHandler)                   {}
+
 // fakeTopology is a map that tests replace.
 type fakeTopology struct {
 	m     atomic.Pointer[slotmap.Map]

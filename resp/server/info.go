@@ -49,8 +49,8 @@ func (s *Server) infoData(c *Conn) *info.Data {
 		MetaLeader: s.topology.MetaLeader(), Standalone: c.standalone,
 	}
 	d.Channels.Plain, d.Channels.Patterns, d.Channels.Sharded = s.hub.Sizes()
-	d.Tracking.Clients = int(s.trackers.Load())
-	d.Tracking.Keys, d.Tracking.Items, d.Tracking.Prefixes = s.tracked.Sizes()
+	s.tracked.addTo(d)
+	s.remote.tracked.addTo(d)
 	d.Blocked, d.Unsent = s.waitingClients()
 	d.Programs = s.programs()
 	d.Counters, d.Rates = s.history.Since(s.counters(), s.started)

@@ -70,6 +70,8 @@ type Proxy interface {
 	Unwatch(watches []fsm.Watch)
 	// Call runs a named handler at the present master of a group. It may run more than once.
 	Call(ctx context.Context, group slotmap.GroupID, name string, body []byte) ([]byte, error)
+	// Handle registers a handler for Call.
+	Handle(name string, h CallHandler)
 }
 
 // Submitter is the part of a Shard that accepts requests asynchronously.
@@ -120,9 +122,16 @@ type CutDetector interface {
 
 // Peers are the other nodes of the cluster.
 type Peers interface {
-	// Publish sends a message to the other nodes, or, sharded, to the other members of this node's
-	// group. It does not wait, and keeps neither channel nor message.
+	// Publish sends a message to the other nodes. A sharded one goes to the members of its slot's
+	// group, and to the nodes that want it. It does not wait, and keeps neither channel nor message.
 	Publish(sharded bool, channel, message []byte)
+	// WantShardMessages makes the other nodes send all sharded messages here, for some seconds.
+	WantShardMessages(ctx context.Context)
+	// Ask runs a named handler on all other nodes, and returns the answers that come within half a
+	// second. It does not wait for a node that is known to be silent.
+	Ask(ctx context.Context, name string, body []byte) (answers [][]byte)
+	// Handle registers a handler for Ask.
+	Handle(name string, h CallHandler)
 }
 
 // ReadOptions say how a read may be served.

@@ -43,6 +43,8 @@ import (
 // that (cluster/setslot.go). A key that was sent to a node of this cluster could arrive after that
 // node has got the slot, and undo newer writes. Any address may lead to such a node, so the
 // connection is named after the cluster, whose nodes take no key from it (prepareRestoreAsking).
+//
+// On a standalone port MIGRATE works only at the master of its keys, and only to other servers.
 
 const (
 	migrateRoundKeys    = 128
@@ -50,7 +52,7 @@ const (
 	defaultMigrateLimit = time.Second // where the request has no time-out
 )
 
-// Redis' texts, but for the last four.
+// Redis' texts, but for the last five.
 const (
 	errMigrateKeys = "ERR When using MIGRATE KEYS option, the key argument must be set to " +
 		"the empty string"
@@ -66,6 +68,8 @@ const (
 		"it stays here, and the target has an older copy"
 	errMigrateOwnCluster = "ERR the target is a node of the same cluster: " +
 		"announce the move of the slot with SETSLOT, and use the address in CLUSTER NODES"
+	errMigrateElsewhere = "ERR MIGRATE works only on the master of its keys: " +
+		"send it to that node, or use DUMP and RESTORE"
 )
 
 // migrateCommands are MIGRATE and the command with which it arrives at its target.
@@ -125,7 +129,8 @@ type migration struct {
 	auth     [][]byte // the arguments of AUTH
 	keys     [][]byte
 
-	begun bool // the target has been sent something
+	standalone bool // the client's port is a standalone one
+	begun      bool // the target has been sent something
 }
 
 // migratedKeys finds the keys of MIGRATE.
@@ -195,7 +200,7 @@ func migrate(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		w.Error(text)
 		return
 	}
-	m.srv, m.from, m.caller = s, c.session.database, c.caller
+	m.srv, m.from, m.caller, m.standalone = s, c.session.database, c.caller, c.standalone
 	run := func(ctx context.Context) func(*resp.Writer) {
 		found, text := m.run(ctx)
 		return func(w *resp.Writer) {
@@ -223,7 +228,9 @@ func migrate(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 
 // run sends the keys. found reports whether there were any, text is the first error.
 func (m *migration) run(ctx context.Context) (found bool, text string) {
-	if to := m.targetNode(ctx); to != nil {
+	if to := m.targetNode(ctx); to != nil && m.standalone {
+		return false, errMigrateOwnCluster
+	} else if to != nil {
 		return m.moveSlots(ctx, to)
 	}
 	if !m.srv.migrations.take(ctx) {
@@ -422,6 +429,9 @@ func (m *migration) transaction(key []byte, names ...string) fsm.Op {
 func (m *migration) refused(key []byte) string {
 	if m.begun { // a redirection would say that nothing was done
 		return errMigrateKept
+	}
+	if m.standalone {
+		return errMigrateElsewhere
 	}
 	return m.srv.redirect(&fsm.Op{Slot: int32(slotmap.KeySlot(key))}, asker{caller: &m.caller})
 }

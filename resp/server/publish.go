@@ -19,7 +19,8 @@ import (
 //
 //  1. PUBLISH gives it to this node's subscribers (deliver), and to the Peers, which bring it to
 //     all other nodes; SPUBLISH to the members of the slot's group only. The reply is how many
-//     clients of this node got it, as in Redis Cluster.
+//     clients of this node got it, as in Redis Cluster. A standalone port differs: it counts those
+//     of all nodes, and its clients may listen to shard channels of any slot (subscribers.go).
 //  2. The other nodes deliver it to their own clients (Deliver).
 //  3. It reaches a client through the outbox, like all out-of-band output (output.go). A client
 //     that does not read is dropped at the client-output-buffer-limit of the class pubsub.
@@ -101,6 +102,7 @@ func subscribeTo(k pubsub.Kind) runner {
 			}
 		})
 		c.countSubscriptions()
+		c.subscribedTo(k, args[1:])
 		if now := c.user(); now != user && (now == nil || !s.mayListen(c, now)) {
 			c.closing = true
 		}
@@ -145,6 +147,7 @@ func unsubscribeFrom(k pubsub.Kind) runner {
 			}
 		})
 		c.countSubscriptions()
+		c.unsubscribed()
 	}
 }
 
@@ -180,13 +183,13 @@ func writeSubscription(w *resp.Writer, word string, name []byte, count int) {
 	w.Int(int64(count))
 }
 
-// SlotsChanged ends the subscriptions to channels whose slots this node's group has lost. The node
-// calls it when there is another map. Clients of the standalone port keep theirs.
+// SlotsChanged ends the cluster port's subscriptions to channels whose slots this node's group has
+// lost, and follows the key events of new groups. The node calls it when there is another map.
 func (s *Server) SlotsChanged() {
+	s.remote.followers.Update()
 	v := s.routes()
 	gone := func(name string) bool { return !v.owns(slotmap.KeySlot([]byte(name))) }
-	stays := func(c *Conn) bool { return c.standalone }
-	s.hub.Drop(pubsub.Sharded, gone, stays, func(c *Conn, name string, n int) {
+	s.hub.Drop(pubsub.Sharded, gone, standalonePorts.has, func(c *Conn, name string, n int) {
 		c.shared.setFlag(flagUnsubscribed, true)
 		c.push(newMessage(func(w *resp.Writer) {
 			writeSubscription(w, "sunsubscribe", []byte(name), n)
@@ -209,10 +212,14 @@ func publish(sharded bool) runner {
 			w.Error(text)
 			return
 		}
+		elsewhere := 0
+		if c.standalone { // first: a client may unsubscribe when it has the message
+			elsewhere = c.receiversElsewhere(sharded, args[1])
+		}
 		if c.pipeline.publisher == nil { // the client may have seen the writes of those in the chain
 			c.awaitPublisher(s.events.LastPublisher())
 		}
-		w.Int(int64(s.publish(sharded, args[1], args[2])))
+		w.Int(int64(elsewhere + s.publish(sharded, args[1], args[2])))
 	}
 }
 
@@ -321,18 +328,34 @@ func (c *Conn) publishEach(messages []fsm.Message) {
 
 // deliver sends a message to this node's subscribers, and returns the number of deliveries.
 func (s *Server) deliver(sharded bool, channel, text []byte) (receivers int) {
+	return s.deliverOn(allPorts, sharded, channel, text)
+}
+
+// ports selects clients by the kind of their port.
+type ports uint8
+
+const (
+	allPorts ports = iota
+	clusterPorts
+	standalonePorts
+)
+
+func (p ports) has(c *Conn) bool { return p == allPorts || c.standalone == (p == standalonePorts) }
+
+// deliverOn is deliver for the clients of some ports. It counts the others too.
+func (s *Server) deliverOn(on ports, sharded bool, channel, text []byte) (receivers int) {
 	kind, word := pubsub.Channel, "message"
 	if sharded {
 		kind, word = pubsub.Sharded, "smessage"
 	}
-	receivers = s.sendTo(subscription{kind, string(channel)}, func(w *resp.Writer) {
+	receivers = s.sendTo(on, subscription{kind, string(channel)}, func(w *resp.Writer) {
 		writeMessage(w, channel, text, word)
 	})
 	if sharded {
 		return receivers
 	}
 	for _, pattern := range s.hub.Matching(channel) {
-		receivers += s.sendTo(subscription{pubsub.Pattern, pattern}, func(w *resp.Writer) {
+		receivers += s.sendTo(on, subscription{pubsub.Pattern, pattern}, func(w *resp.Writer) {
 			writeMessage(w, channel, text, "pmessage", pattern)
 		})
 	}
@@ -346,15 +369,17 @@ type subscription struct {
 }
 
 // sendTo sends a message to the clients that have the given subscription, and returns their number.
-func (s *Server) sendTo(to subscription, write func(w *resp.Writer)) (receivers int) {
+func (s *Server) sendTo(on ports, to subscription, write func(w *resp.Writer)) (receivers int) {
 	listeners := s.hub.Listeners(to.kind, []byte(to.name))
-	if !slices.ContainsFunc(listeners, func(c *Conn) bool { return c.box.isOpen() }) {
+	if !slices.ContainsFunc(listeners, func(c *Conn) bool { return on.has(c) && c.box.isOpen() }) {
 		return len(listeners) // a dropped client may still have thousands of patterns that fit
 	}
 	m := newMessage(write)
 	m.to = &to
 	for _, c := range listeners {
-		c.push(m)
+		if on.has(c) {
+			c.push(m)
+		}
 	}
 	return len(listeners)
 }
@@ -397,21 +422,15 @@ func pubsubFamily() []front {
 			Since: since, Summary: summary, Complexity: "O(N)",
 		}}
 	}
-	computes := func(f front) front {
-		f.computes = true
-		return f
-	}
 	return family(container,
 		sub("channels", "2.8.0", "Lists the channels that somebody listens to", -2,
 			activeChannels(pubsub.Channel)),
-		computes(sub("numsub", "2.8.0", "Counts who listens to channels", -2,
-			countListeners(pubsub.Channel))),
-		computes(sub("numpat", "2.8.0", "Counts the patterns that somebody listens to", 2,
-			countPatterns)),
+		sub("numsub", "2.8.0", "Counts who listens to channels", -2, countListeners(pubsub.Channel)),
+		sub("numpat", "2.8.0", "Counts the patterns that somebody listens to", 2, countPatterns),
 		sub("shardchannels", "7.0.0", "Lists the channels of shards that somebody listens to", -2,
 			activeChannels(pubsub.Sharded)),
-		computes(sub("shardnumsub", "7.0.0", "Counts who listens to channels of shards", -2,
-			countListeners(pubsub.Sharded))),
+		sub("shardnumsub", "7.0.0", "Counts who listens to channels of shards", -2,
+			countListeners(pubsub.Sharded)),
 		helpFront("pubsub", "6.2.0",
 			"CHANNELS [<pattern>]", " The channels that somebody listens to on this node.",
 			"NUMSUB [<channel> ...]", " How many listen to each channel, patterns aside.",
@@ -439,8 +458,9 @@ func activeChannels(k pubsub.Kind) runner {
 			w.Error(errKilled)
 			return
 		}
-		defer s.matching.Free()
 		names := s.hub.Active(k, pattern)
+		s.matching.Free() // before asking: the other nodes may be asking this one
+		names = c.withNamesElsewhere(names, k, pattern)
 		w.Array(len(names))
 		for _, name := range names {
 			w.BulkString(name)
@@ -449,16 +469,25 @@ func activeChannels(k pubsub.Kind) runner {
 }
 
 func countListeners(k pubsub.Kind) runner {
-	return func(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
+	return func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
+		elsewhere := c.subscribersElsewhere(k, args[2:])
+		if !s.computing.Take(c.ctx, nil) {
+			w.Error(errKilled)
+			return
+		}
+		defer s.computing.Free()
 		w.Array(2 * (len(args) - 2))
-		for _, name := range args[2:] {
+		for i, name := range args[2:] {
 			w.Bulk(name)
-			w.Int(int64(s.hub.Count(k, string(name))))
+			w.Int(int64(elsewhere[i] + s.hub.Count(k, string(name))))
 		}
 	}
 }
 
-func countPatterns(s *Server, _ *Conn, _ [][]byte, w *resp.Writer) {
+func countPatterns(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	_, patterns, _ := s.hub.Sizes()
+	if c.standalone { // a pattern counts once, however many nodes have it
+		patterns = len(c.withNamesElsewhere(s.hub.Active(pubsub.Pattern, nil), pubsub.Pattern, nil))
+	}
 	w.Int(int64(patterns))
 }

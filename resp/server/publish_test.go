@@ -326,7 +326,7 @@ func TestNoMessageIsMadeForDroppedClient(t *testing.T) {
 		f.server.hub.Subscribe(c, pubsub.Pattern, "*")
 		made := 0
 		for range 3 {
-			f.server.sendTo(subscription{pubsub.Pattern, "*"}, func(w *resp.Writer) {
+			f.server.sendTo(allPorts, subscription{pubsub.Pattern, "*"}, func(w *resp.Writer) {
 				made++
 				w.Bulk(make([]byte, 1000))
 			})

@@ -95,7 +95,7 @@ func role(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 // wait answers how many replicas hold all that was written before. An acknowledged write is already
 // on a majority; WAIT is for clients that want it on more nodes.
 func wait(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
-	if !s.cluster.Master() {
+	if !c.standalone && !s.cluster.Master() {
 		w.Error(errWaitReplica)
 		return
 	}
@@ -108,6 +108,9 @@ func wait(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	count := func(ctx context.Context) (Copies, error) {
 		held, err := s.inspect.Data().WaitReplicas(ctx, want.Replicas)
 		return Copies{Replicas: held}, err
+	}
+	if c.standalone {
+		count = c.countInGroups(copiesQuestion{Want: want})
 	}
 	awaitCopies(c, want, limit, w, count, func(w *resp.Writer, held Copies) {
 		w.Int(int64(held.Replicas))
@@ -126,7 +129,7 @@ func waitAOF(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		text = errWaitAOFLocal
 	case text == "" && n < 0:
 		text = resp.ErrNotPositive
-	case text == "" && !s.cluster.Master():
+	case text == "" && !c.standalone && !s.cluster.Master():
 		text = errWaitAOFReplica
 	}
 	if text != "" {
@@ -136,7 +139,13 @@ func waitAOF(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	data, want := s.inspect.Data(), Copies{Local: int(local), Replicas: replicaCount(n)}
 	state := cmp.Or(c.wroteTo, data.StateID())
 	count := func(ctx context.Context) (Copies, error) { return data.WaitSynced(ctx, state, want) }
+	if c.standalone {
+		count = c.countInGroups(copiesQuestion{Want: want, Synced: true})
+	}
 	awaitCopies(c, want, limit, w, count, func(w *resp.Writer, held Copies) {
+		if held.Local > 0 {
+			c.written.forgetTerms()
+		}
 		w.Array(2)
 		w.Int(int64(held.Local))
 		w.Int(int64(held.Replicas))
@@ -169,6 +178,9 @@ func answerWait(
 	case errors.Is(err, ErrNotMaster) && !c.inExec():
 		w.Error(resp.ErrUnblockedNewMaster)
 		c.closing = true // as in Redis: the client has to look for the master
+	case errors.Is(err, errWritesUnknown):
+		w.Error(err.Error())
+		c.written.forgetTerms()
 	case err != nil && !errors.Is(err, context.Canceled) &&
 		!errors.Is(err, context.DeadlineExceeded):
 		w.Error(resp.ErrorText(err))
@@ -208,6 +220,8 @@ func parseWait(args [][]byte) (n int64, limit time.Duration, text string) {
 
 const (
 	errNoReplication = "ERR redis-server cannot be a replica of this node"
+	errSyncPart      = "ERR this node does not have all keys: " +
+		"fetch a file from the cluster port of each master"
 
 	maxSyncs         = 8 // files that are sent at once
 	syncPieceBytes   = 256 << 10
@@ -305,6 +319,10 @@ func (s *Server) writeFile(c *Conn, w io.Writer) error {
 
 // sendData is SYNC. The file's length is not known in advance, so an EOF mark ends it.
 func sendData(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
+	if v := s.routes(); c.standalone && !c.session.noKeys && v.m.Count(v.group) < v.m.Assigned() {
+		w.Error(errSyncPart)
+		return
+	}
 	c.handover.beforeBackup()
 	if !s.syncs.take(c.Context()) {
 		return // the client is gone

@@ -209,8 +209,7 @@ func readsEval(c *Conn, args [][]byte) bool {
 }
 
 func readsEvalSHA(c *Conn, args [][]byte) bool {
-	s := c.srv.scripts
-	return s.Engine.ReadOnly(s.Cache.Find(args[1]))
+	return c.srv.scripts.Engine.ReadOnly(c.findScript(args[1]))
 }
 
 // become turns a call into the state machine's script command and returns what is wrong with its
@@ -239,7 +238,7 @@ func prepareEval(own scriptSpecs) func(*Conn, *call) string {
 
 func prepareEvalSHA(own scriptSpecs) func(*Conn, *call) string {
 	return func(c *Conn, q *call) string {
-		problem, body := q.become(own), c.srv.scripts.Cache.Find(q.args[1])
+		problem, body := q.become(own), c.findScript(q.args[1])
 		switch {
 		case len(q.args[1]) == scripts.SHABytes && problem != "": // in Redis' order
 			return problem
@@ -269,6 +268,9 @@ func (s *Server) newScripts(engine scripts.Engine) *scripts.Handler {
 func (c *Conn) scriptHandler() *scripts.Handler {
 	h := *c.srv.scripts
 	h.Engine, h.Change = c.compiler(), c.changeLibraries
+	if c.standalone {
+		c.spanNodes(&h)
+	}
 	return &h
 }
 

@@ -42,7 +42,6 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/poll"
 	"github.com/redoubtdb/redoubt/resp/server/pubsub"
 	"github.com/redoubtdb/redoubt/resp/server/scripts"
-	"github.com/redoubtdb/redoubt/resp/server/tracking"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -125,8 +124,8 @@ type Server struct {
 	events      *fsm.Events // see events.go
 	undelivered undelivered
 	notified    atomic.Pointer[notified]
-	tracked     tracking.Table         // what clients have cached (tracking.go)
-	trackers    atomic.Int64           // clients that track
+	tracked     trackers               // of the cluster port (tracking.go)
+	remote      remote                 // see calls.go
 	updating    sync.Mutex             // serializes updateWanted
 	masters     sharedWait             // for the group to have a master that is known
 	settling    sharedWait             // for hand-overs to finish: see awaitKeys
@@ -199,8 +198,11 @@ func New(d Deps) (*Server, error) {
 		return nil, err
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.tracked.srv = s
+	s.initRemote()
 	s.events.Tell(s)
 	s.updateWanted()
+	s.startRemote()
 	s.history.Hot.Configure(measure.HotOptions(s.cfg.Load().Process.HotKeys))
 	s.cfg.Subscribe(s.configChanged)
 	return s, nil
@@ -214,10 +216,14 @@ func (s *Server) configChanged(before, now *config.Config) {
 		s.loop.sweep()
 	}
 	if before.Clients.TrackingMax != now.Clients.TrackingMax {
-		s.invalidateForgotten(s.tracked.Trim(now.Clients.TrackingMax))
+		for _, t := range []*trackers{&s.tracked, &s.remote.tracked} {
+			s.invalidateForgotten(t.Trim(now.Clients.TrackingMax))
+		}
 	}
 	if before.Clients.KeyspaceEvents != now.Clients.KeyspaceEvents {
 		s.updateWanted()
+		s.remote.followers.Update()
+		s.remote.followers.Await(s.remote.ctx)
 	}
 	if before.Process.HotKeys != now.Process.HotKeys {
 		s.history.Hot.Configure(measure.HotOptions(now.Process.HotKeys))
@@ -281,6 +287,7 @@ func FrontSpecs(data []*command.Spec) ([]*command.Spec, error) {
 func (s *Server) Close() {
 	s.ending.Do(func() { close(s.ended) })
 	s.clients.close()
+	s.stopRemote()
 	s.pause.stopTimer()
 	done := make(chan struct{})
 	go func() {

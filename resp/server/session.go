@@ -142,7 +142,7 @@ func reset(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	c.track(nil)
 	c.takeMessages() // messages from before the reset precede its reply
 	c.shared.setFlag(flagUnsubscribed, true)
-	s.hub.Leave(c)
+	c.leaveChannels()
 	c.countSubscriptions()
 	c.session = session{}
 	c.beginSession()

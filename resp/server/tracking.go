@@ -5,17 +5,20 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/server/info"
 	"github.com/redoubtdb/redoubt/resp/server/tracking"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Client side caching: a client that has sent CLIENT TRACKING ON is told when something that it has
 // read here may have changed.
 //
-// Server.tracked remembers which clients have read which keys. A change of a key removes it and
+// A table (trackers) remembers which clients have read which keys. A change of a key removes it and
 // sends its clients an invalidation; with BCAST clients hear of all keys with a prefix, and nothing
 // is remembered. If a value that a client has read changes, an invalidation always follows the
 // value:
@@ -36,6 +39,12 @@ import (
 // released, the keys of that slot. So a client learns of every change that this node sees. A
 // deposed master may see changes late, so its clients are also told to drop everything, and read
 // from the new master.
+//
+// The clients of standalone ports have a table of their own, for which the events come from the
+// masters of all groups (events.go). CLIENT TRACKING ON returns when they are sent. A key is
+// tracked before the read leaves this node, so rules 1 to 3 hold however late an event comes. An
+// event from before the read only makes the client drop a good value. Whenever events may have been
+// missed, all these clients are told to drop everything.
 
 const (
 	errCaching = "ERR CLIENT CACHING can be called only when the client is in tracking mode with " +
@@ -58,6 +67,41 @@ const (
 // invalidateChannel is the channel on which RESP2 clients get invalidations.
 const invalidateChannel = "__redis__:invalidate"
 
+// trackers are the tracking clients of one kind of port, and what they have cached.
+type trackers struct {
+	tracking.Table
+	srv        *Server
+	standalone bool
+	clients    atomic.Int64
+}
+
+// trackers returns those that the client belongs to while it tracks.
+func (c *Conn) trackers() *trackers {
+	if c.standalone {
+		return &c.srv.remote.tracked
+	}
+	return &c.srv.tracked
+}
+
+// addTo adds the sizes to what INFO shows.
+func (t *trackers) addTo(d *info.Data) {
+	keys, items, prefixes := t.Sizes()
+	d.Tracking.Clients += int(t.clients.Load())
+	d.Tracking.Keys += keys
+	d.Tracking.Items += items
+	d.Tracking.Prefixes += prefixes
+}
+
+// requestClient returns the client's number for fsm.Request.Client, by which NOLOOP knows its own
+// writes. A master gets requests from the standalone ports of all nodes, so each process counts
+// those clients from a random base.
+func (c *Conn) requestClient() int64 {
+	if c.standalone {
+		return c.srv.remote.clientBase + c.id
+	}
+	return c.id
+}
+
 // trackingMode is what CLIENT TRACKING ON has asked for. It never changes.
 type trackingMode struct {
 	bcast, optin, optout, noloop bool
@@ -74,6 +118,8 @@ func (c *Conn) trackReads(op *fsm.Op, others bool) {
 	m := c.shared.tracking.Load()
 	switch spec, args := op.Spec, op.Args; {
 	case m.bcast || m.optin && !c.session.caching || m.optout && c.session.caching:
+	case c.standalone && (spec.Flags.Has(command.Script) || spec.Flags.Has(command.ReadOnly)):
+		c.trackKeys(spec, args) // Op.Reads would not be in order with the events
 	case spec.Flags.Has(command.Script):
 		op.Reads = func() { c.trackKeys(spec, args) }
 	case spec.Flags.Has(command.ReadOnly) && others:
@@ -90,7 +136,7 @@ func (c *Conn) trackKeys(spec *command.Spec, args [][]byte) {
 	limit := c.srv.cfg.Load().Clients.TrackingMax
 	keys, _ := spec.KeyPositions(args)
 	for _, at := range keys {
-		c.srv.invalidateForgotten(c.srv.tracked.Track(c.id, args[at], limit))
+		c.srv.invalidateForgotten(c.trackers().Track(c.id, args[at], limit))
 	}
 }
 
@@ -103,8 +149,8 @@ func (s *Server) invalidateForgotten(forgotten []tracking.Forgotten) {
 
 // invalidateChanged invalidates what an entry has changed. Clients with BCAST hear of all keys with
 // a prefix at once.
-func (s *Server) invalidateChanged(events []fsm.KeyEvent) {
-	announced := map[string][]fsm.KeyEvent{}
+func (t *trackers) invalidateChanged(events []fsm.KeyEvent) {
+	s, announced := t.srv, map[string][]fsm.KeyEvent{}
 	for _, e := range events {
 		if e.Read != nil {
 			e.Read()
@@ -117,17 +163,17 @@ func (s *Server) invalidateChanged(events []fsm.KeyEvent) {
 		if m := s.trackingOf(e.Client); m != nil && m.noloop && !m.bcast {
 			own = e.Client
 		}
-		readers := slices.DeleteFunc(s.tracked.Forget(e.Key, own), func(id int64) bool {
+		readers := slices.DeleteFunc(t.Forget(e.Key, own), func(id int64) bool {
 			m := s.trackingOf(id)
 			return m == nil || m.bcast // it has read the key before it asked for BCAST
 		})
 		s.invalidate([]string{string(e.Key)}, readers)
-		for _, prefix := range s.tracked.Prefixes(e.Key) {
+		for _, prefix := range t.Prefixes(e.Key) {
 			announced[prefix] = append(announced[prefix], e)
 		}
 	}
 	for _, prefix := range slices.Sorted(maps.Keys(announced)) {
-		s.broadcast(announced[prefix], s.tracked.Listeners(prefix))
+		s.broadcast(announced[prefix], t.Listeners(prefix))
 	}
 }
 
@@ -162,26 +208,33 @@ func (s *Server) trackingOf(id int64) *trackingMode {
 }
 
 // invalidateSlots invalidates all that clients may know of some slots.
-func (s *Server) invalidateSlots(first, last uint16) {
-	s.invalidateForgotten(s.tracked.ForgetSlots(first, last))
-	s.dropAll(func(m *trackingMode) bool { return m.bcast })
+func (t *trackers) invalidateSlots(first, last uint16) {
+	if first == 0 && last == slotmap.SlotCount-1 {
+		t.invalidateEverything()
+		return
+	}
+	t.srv.invalidateForgotten(t.ForgetSlots(first, last))
+	t.dropAll(func(m *trackingMode) bool { return m.bcast })
 }
 
 // invalidateEverything tells all tracking clients to drop their caches.
-func (s *Server) invalidateEverything() {
-	s.tracked.Clear() // first, so that keys read after the invalidation stay tracked
-	s.dropAll(func(*trackingMode) bool { return true })
+func (t *trackers) invalidateEverything() {
+	t.Clear() // first, so that keys read after the invalidation stay tracked
+	t.dropAll(func(*trackingMode) bool { return true })
 }
 
 // dropAll tells the clients whose mode satisfies fits to drop their caches.
-func (s *Server) dropAll(fits func(m *trackingMode) bool) {
+func (t *trackers) dropAll(fits func(m *trackingMode) bool) {
+	if t.clients.Load() == 0 {
+		return
+	}
 	var clients []int64
-	for _, c := range s.allClients() {
-		if m := c.shared.tracking.Load(); m != nil && fits(m) {
+	for _, c := range t.srv.allClients() {
+		if m := c.shared.tracking.Load(); m != nil && c.standalone == t.standalone && fits(m) {
 			clients = append(clients, c.id)
 		}
 	}
-	s.sendInvalidations(clients, (*resp.Writer).Null)
+	t.srv.sendInvalidations(clients, (*resp.Writer).Null)
 }
 
 // invalidate tells clients that keys have changed.
@@ -252,27 +305,38 @@ func (s *Server) sendInvalidation(id int64, inBand, published *message) {
 
 // track begins or, with nil, ends the tracking of a client.
 func (c *Conn) track(m *trackingMode) {
-	s, before := c.srv, c.shared.tracking.Load()
+	t, before := c.trackers(), c.shared.tracking.Load()
+	if before == nil && m != nil {
+		t.count(1)
+		if c.standalone {
+			c.yieldLoop()
+			c.srv.remote.followers.Await(c.ctx) // before the mode is set: it hears of no earlier gap
+		}
+	}
 	if m != nil {
 		for _, prefix := range m.prefixes {
-			s.tracked.Listen(c.id, prefix)
+			t.Listen(c.id, prefix)
 		}
 	}
 	c.shared.tracking.Store(m)
 	c.addMemory(int64(m.weight() - before.weight()))
 	c.shared.setFlag(flagBrokenRedirect, false)
 	c.session.caching = false
-	switch {
-	case before == nil && m != nil:
-		s.trackers.Add(1)
-		s.updateWanted()
-	case before != nil && m == nil:
+	if before != nil && m == nil {
 		for _, prefix := range before.prefixes {
-			s.tracked.Unlisten(c.id, prefix)
+			t.Unlisten(c.id, prefix)
 		}
-		s.trackers.Add(-1)
-		s.updateWanted()
-		s.tracked.Sweep(func(id int64) bool { return s.client(id) == nil })
+		t.count(-1)
+		t.Sweep(func(id int64) bool { return c.srv.client(id) == nil })
+	}
+}
+
+// count changes the number of clients, and with it the events that are asked for.
+func (t *trackers) count(more int64) {
+	t.clients.Add(more)
+	t.srv.updateWanted()
+	if t.standalone {
+		t.srv.remote.followers.Update()
 	}
 }
 

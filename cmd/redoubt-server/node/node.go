@@ -8,7 +8,7 @@
 //   - admin: commands that change the cluster (admin.go, failover.go, migrate.go, recover.go)
 //   - saves: snapshots on demand (saves.go)
 //   - inspector: what the frontend shows (inspect.go)
-//   - peers: where published messages go (publish.go)
+//   - peers: where published messages go, and calls to all nodes (publish.go, ask.go)
 //
 // What only simulations ask of a Node is in simulation.go.
 //
@@ -171,6 +171,7 @@ func compose(p *process.Process, table *command.Table) (*Node, error) {
 	}
 	n.peers = &peers{
 		Process: p, topology: n.topology, id: rand.Uint64(), queues: make(map[string]*queue),
+		wanted: make(map[slotmap.NodeID]time.Time),
 	}
 	return n, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -39,9 +40,12 @@ type peers struct {
 	topology *topology.Topology
 	id       uint64 // of this process, for the numbers of its calls
 
-	mu     sync.Mutex // guards queues, what they hold, and calls
+	mu     sync.Mutex // guards queues, what they hold, calls and wanted
 	queues map[string]*queue
-	calls  uint64 // so far
+	calls  uint64                       // so far
+	wanted map[slotmap.NodeID]time.Time // until when nodes want all sharded messages
+
+	silent silentNodes // see ask.go
 }
 
 var _ server.Peers = (*peers)(nil)
@@ -61,14 +65,41 @@ func (p *peers) Publish(sharded bool, channel, message []byte) {
 	if len(m.Nodes()) < 2 {
 		return
 	}
-	group, record := p.topology.MyGroup(m), appendMessage(nil, sharded, channel, message)
+	group, record := slotmap.GroupID(""), appendMessage(nil, sharded, channel, message)
+	if sharded {
+		group = m.Owner(slotmap.KeySlot(channel))
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, n := range m.Nodes() {
-		if n.ID != self && (!sharded || n.Group == group) {
+		if n.ID != self && (!sharded || n.Group == group || p.wantsShards(n.ID)) {
 			p.enqueue(m, n.ServerID(), record)
 		}
 	}
+}
+
+// methodWantShards asks for all sharded messages, for wantShardsTime. A node calls it each second
+// while clients of its standalone ports listen to shard channels.
+const (
+	methodWantShards = "publish.want-shards"
+	wantShardsTime   = 10 * time.Second
+)
+
+// WantShardMessages implements server.Peers.
+func (p *peers) WantShardMessages(ctx context.Context) { p.Ask(ctx, methodWantShards, nil) }
+
+func (p *peers) serveWantShards(_ context.Context, from bus.Identity, _ []byte) ([]byte, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.wanted, func(id slotmap.NodeID, _ time.Time) bool { return !p.wantsShards(id) })
+	p.wanted[slotmap.NodeID(from.Node)] = time.Now().Add(wantShardsTime)
+	return nil, nil
+}
+
+// wantsShards reports whether a node wants all sharded messages. The caller holds mu.
+func (p *peers) wantsShards(id slotmap.NodeID) bool {
+	until, asked := p.wanted[id]
+	return asked && time.Now().Before(until)
 }
 
 // enqueue adds a message to a node's queue. The caller holds mu.
@@ -173,6 +204,7 @@ func (p *peers) handle(s *server.Server) {
 			s.Deliver(sharded, channel, message)
 		})
 	}
+	p.Bus.Handle(methodWantShards, p.serveWantShards)
 	p.Bus.Handle(methodPublish,
 		func(ctx context.Context, from bus.Identity, body []byte) ([]byte, error) {
 			return nil, known.take(ctx, from.ServerID(), body, deliver)

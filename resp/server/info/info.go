@@ -5,7 +5,9 @@
 package info
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -90,6 +92,25 @@ type Database struct {
 	Number        uint32
 	Keys, Expires int
 	MeanExpiry    int64 // the mean of the times at which keys expire, ms since 1970; 0: none does
+}
+
+// AddDatabases returns the databases of two groups together. It changes neither list.
+func AddDatabases(a, b []Database) (sum []Database) {
+	all := slices.Concat(a, b)
+	slices.SortFunc(all, func(a, b Database) int { return cmp.Compare(a.Number, b.Number) })
+	for _, d := range all {
+		if len(sum) == 0 || sum[len(sum)-1].Number != d.Number {
+			sum = append(sum, d)
+			continue
+		}
+		s := &sum[len(sum)-1]
+		s.Keys, s.Expires = s.Keys+d.Keys, s.Expires+d.Expires
+		if d.Expires > 0 {
+			share := float64(d.Expires) / float64(s.Expires)
+			s.MeanExpiry += int64(float64(d.MeanExpiry-s.MeanExpiry) * share)
+		}
+	}
+	return sum
 }
 
 // Counters count since some moment.

@@ -87,8 +87,8 @@ func (s *Cache) Add(body []byte, compile func([]byte) error) (sha string, err er
 	return sha, nil
 }
 
-// load is Add for SCRIPT LOAD. Its client may never send the script again, so others go first.
-func (s *Cache) load(body []byte, compile func([]byte) error) (sha string, err error) {
+// Load is Add for SCRIPT LOAD. Its client may never send the script again, so others go first.
+func (s *Cache) Load(body []byte, compile func([]byte) error) (sha string, err error) {
 	sha, err = s.Add(body, compile)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,7 +110,8 @@ func (s *Cache) evictLocked() {
 	s.order = s.order[1:]
 }
 
-func (s *Cache) flush() {
+// Flush empties the cache.
+func (s *Cache) Flush() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.bodies, s.order, s.bytes = map[string][]byte{}, nil, 0

@@ -33,7 +33,7 @@ func TestScriptCache(t *testing.T) {
 	if _, err := cache.Add(nil, compile); err != nil || cache.Find([]byte(SHAOf(nil))) == nil {
 		t.Errorf("the empty script: %v", err)
 	}
-	cache.flush()
+	cache.Flush()
 	if cache.Find([]byte(sha)) != nil {
 		t.Error("found after flush")
 	}
@@ -41,7 +41,7 @@ func TestScriptCache(t *testing.T) {
 
 func TestScriptCacheIsBounded(t *testing.T) {
 	cache := NewCache()
-	loaded, _ := cache.load([]byte("loaded"), compileFake)
+	loaded, _ := cache.Load([]byte("loaded"), compileFake)
 	first, _ := cache.Add([]byte("first"), compileFake)
 	for i := range maxCachedScripts {
 		if _, err := cache.Add(fmt.Append(nil, i), compileFake); err != nil {
@@ -75,7 +75,7 @@ func TestScriptCacheConcurrently(t *testing.T) {
 				}
 				cache.Find([]byte(sha))
 				if i%50 == 0 {
-					cache.flush()
+					cache.Flush()
 				}
 			}
 		})

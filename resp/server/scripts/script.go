@@ -47,6 +47,10 @@ type Handler struct {
 	Change   func(ctx context.Context, c slotmap.Change) error
 	Changing ChangeLock
 	CatchUps *CatchUps
+
+	// If set, these are called before SCRIPT LOAD and SCRIPT FLUSH are answered.
+	Loaded  func(script []byte)
+	Flushed func()
 }
 
 // Command is a subcommand of SCRIPT or FUNCTION.
@@ -138,10 +142,13 @@ func ScriptHelp() []string {
 }
 
 func scriptLoad(h *Handler, _ context.Context, args [][]byte, w *resp.Writer) {
-	sha, err := h.Cache.load(args[2], h.Engine.Compile)
+	sha, err := h.Cache.Load(args[2], h.Engine.Compile)
 	if err != nil {
 		w.Error(err.Error())
 		return
+	}
+	if h.Loaded != nil {
+		h.Loaded(args[2])
 	}
 	w.BulkString(sha)
 }
@@ -163,7 +170,9 @@ func scriptFlush(h *Handler, _ context.Context, args [][]byte, w *resp.Writer) {
 		w.Error(errScriptFlush)
 		return
 	}
-	h.Cache.flush()
+	if h.Cache.Flush(); h.Flushed != nil {
+		h.Flushed()
+	}
 	w.OK()
 }
 
