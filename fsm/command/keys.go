@@ -469,13 +469,11 @@ func runScan(c *Ctx, s keyScan) {
 	if c.TooLong(min(s.count, c.Len())) {
 		return
 	}
-	var next uint64
-	var found [][]byte
 	if c.Gate != nil {
-		next, found = s.scanCluster(c)
-	} else {
-		next, found = s.scan(c, s.cursor)
+		s.scanCluster(c)
+		return
 	}
+	next, found := s.scan(c, s.cursor)
 	s.write(c, next, found)
 }
 

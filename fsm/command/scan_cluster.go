@@ -1,7 +1,6 @@
 package command
 
 import (
-	"cmp"
 	"math/bits"
 	"slices"
 
@@ -29,10 +28,6 @@ const (
 	cursorSlotBits = 14
 	cursorRestBits = 34 // position and epoch
 	maxCursorWidth = 31
-
-	// cursorAtStart is the start of slot 0, for a scan that has not ended. A transaction may take a
-	// call to a group that does not serve that slot.
-	cursorAtStart = 1 << cursorSlotBits
 )
 
 // ScanSlot returns the slot at which a SCAN over the cluster goes on. The cursor must be valid.
@@ -61,21 +56,29 @@ func keyspaceCursor(cursor, epoch uint64) uint64 {
 	return own
 }
 
-// scanCluster is one call of a SCAN over the cluster.
-func (s *keyScan) scanCluster(c *Ctx) (next uint64, found [][]byte) {
+// errScanElsewhere answers a SCAN that its transaction has taken to another group.
+const errScanElsewhere = "ERR the cursor's keys are at another master than the transaction's: " +
+	"send SCAN outside of MULTI"
+
+// scanCluster answers one call of a SCAN over the cluster.
+func (s *keyScan) scanCluster(c *Ctx) {
 	first := uint16(s.cursor % slotmap.SlotCount)
-	epoch, _ := c.Gate(first)
-	next, found = s.scan(c, keyspaceCursor(s.cursor, epoch))
+	epoch, open := c.Gate(first)
+	if !open {
+		c.W.Error(errScanElsewhere)
+		return
+	}
+	next, found := s.scan(c, keyspaceCursor(s.cursor, epoch))
 	last := uint16(next % slotmap.SlotCount)
 	if next == 0 {
 		last = slotmap.SlotCount - 1
 	}
-	for slot := first; slot <= last; slot++ {
-		var open bool
+	for slot := first + 1; slot <= last; slot++ {
 		if epoch, open = c.Gate(slot); !open {
 			beyond := func(key []byte) bool { return slotmap.KeySlot(key) >= slot }
-			return cmp.Or(uint64(slot), cursorAtStart), slices.DeleteFunc(found, beyond)
+			s.write(c, uint64(slot), slices.DeleteFunc(found, beyond))
+			return
 		}
 	}
-	return clusterCursor(next, epoch), found
+	s.write(c, clusterCursor(next, epoch), found)
 }
