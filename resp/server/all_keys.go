@@ -17,8 +17,8 @@ import (
 // The keys of all groups, as a standalone port shows them.
 //
 // SCAN and RANDOMKEY have no keys, but each call needs only one group. So they are given a slot
-// (aim), and then go to its owner like any other read. fsm/command/scan_cluster.go tells how SCAN
-// gets through all slots.
+// (passAllKeys), and then go to its owner like any other read. fsm/command/scan_cluster.go tells
+// how SCAN gets through all slots.
 //
 // INFO adds up what this node's own member has now, and what the masters of the other groups had
 // when they last answered. They are asked once in each refreshPeriod.
@@ -80,15 +80,16 @@ func (s *Server) addOtherGroups(d *info.Data) {
 	}
 }
 
-// aim gives a slot to SCAN and RANDOMKEY of a standalone port. Other commands stay as they are.
-func (q *call) aim(c *Conn) {
+// passAllKeys gives a slot to SCAN and RANDOMKEY. It refuses nothing.
+func passAllKeys(c *Conn, q *call) string {
 	switch {
-	case q.wrong != "":
+	case !q.spec.Flags.Has(command.AllSlots), q.wrong != "":
 	case q.spec.Name == "scan":
 		q.aimScan(c.srv.topology.Map())
 	case q.spec.Name == "randomkey":
 		q.aimRandomKey(c)
 	}
+	return ""
 }
 
 // aimScan sends SCAN to the slot of its cursor, or on to the next slot that has an owner. If there

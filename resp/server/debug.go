@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -320,10 +321,18 @@ func (p *populator) commit() {
 	if len(p.ops) == 0 {
 		return
 	}
+	if p.c.Context().Err() != nil {
+		p.problem = errKilled
+		return
+	}
 	r := &fsm.Request{
 		Ops: p.ops, W: &resp.Writer{}, Refuse: func(*resp.Writer, *fsm.Op) {},
 	}
-	switch err := p.s.shard.Do(p.c.Context(), r); {
+	if p.c.standalone { // the proxy cuts a request wherever the group changes
+		slices.SortFunc(r.Ops, func(a, b fsm.Op) int { return cmp.Compare(a.Slot, b.Slot) })
+		p.c.prepareForwarded(r)
+	}
+	switch err := p.c.do(r); {
 	case err == nil:
 		for line := range strings.Lines(string(r.W.Bytes())) { // each is a number or an error
 			if line[0] == '-' {

@@ -55,6 +55,9 @@ func (s *Server) infoData(c *Conn) *info.Data {
 	d.Programs = s.programs()
 	d.Counters, d.Rates = s.history.Since(s.counters(), s.started)
 	d.Databases = s.inspect.Data().Databases()
+	if c.standalone {
+		s.addOtherGroups(d)
+	}
 	keys := s.inspect.Data().Stats()
 	d.LoadedKeys, d.StaleShare = keys.Loaded, keys.Expiry.StaleShare
 	d.CurrentExcessNanos = keys.CurrentExcessNanos

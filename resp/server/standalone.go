@@ -49,7 +49,7 @@ func standaloneChecks() []check {
 	})
 	route := slices.IndexFunc(all, func(c check) bool { return c.name == "route" })
 	all[route] = check{"forwarding", passForwarding}
-	return all
+	return slices.Insert(all, route+1, check{"all keys", passAllKeys})
 }
 
 // passForwarding refuses commands that use keys while some node may not know how to serve a proxy.
@@ -129,7 +129,7 @@ func (c *Conn) prepareForwarded(r *fsm.Request) {
 		f.dismissed = c.mayNotRepeat
 	}
 	f.user.Store(c.presentUser())
-	r.Dismissed = f.dismissed
+	r.Dismissed, r.Client = f.dismissed, c.requestClient()
 	c.reads.forgetProofs()
 }
 
@@ -174,7 +174,7 @@ func (s *Server) forward(r *fsm.Request) <-chan struct{} {
 
 // forwardOne appends the reply to one read that is not part of the pipeline.
 func (c *Conn) forwardOne(op *fsm.Op) {
-	r := &fsm.Request{Ops: []fsm.Op{*op}, W: c.out, Client: c.id}
+	r := &fsm.Request{Ops: []fsm.Op{*op}, W: c.out}
 	c.prepareForwarded(r)
 	<-c.srv.forward(r)
 }

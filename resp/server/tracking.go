@@ -92,15 +92,9 @@ func (t *trackers) addTo(d *info.Data) {
 	d.Tracking.Prefixes += prefixes
 }
 
-// requestClient returns the client's number for fsm.Request.Client, by which NOLOOP knows its own
-// writes. A master gets requests from the standalone ports of all nodes, so each process counts
-// those clients from a random base.
-func (c *Conn) requestClient() int64 {
-	if c.standalone {
-		return c.srv.remote.clientBase + c.id
-	}
-	return c.id
-}
+// requestClient returns the fsm.Request.Client of a standalone port's client, by which NOLOOP knows
+// its own writes. A master gets requests from all nodes, so each process counts from a random base.
+func (c *Conn) requestClient() int64 { return c.srv.remote.clientBase + c.id }
 
 // trackingMode is what CLIENT TRACKING ON has asked for. It never changes.
 type trackingMode struct {
