@@ -1,6 +1,6 @@
 #!/bin/sh
 # As root on Debian, installs what the tests compare with: redis-server, redis-cli, redis-check-rdb, tclsh and redis-py;
-# and ip and mkfs.ext4, with which nodes get a network and disks of their own.
+# the frameworks Sidekiq, Celery and RQ; and ip and mkfs.ext4, with which nodes get a network and disks of their own.
 # For anybody else it only names the packages.
 set -eu
 packages=
@@ -10,7 +10,10 @@ want redis-cli redis-tools
 want tclsh tcl
 [ "$(uname)" != Linux ] || [ -x /usr/sbin/ip ] || want ip iproute2
 [ "$(uname)" != Linux ] || [ -x /usr/sbin/mkfs.ext4 ] || want mkfs.ext4 e2fsprogs
-/usr/bin/python3 -c 'import redis' 2>/dev/null || packages="$packages python3-redis"
+for module in redis celery rq; do
+  /usr/bin/python3 -c "import $module" 2>/dev/null || packages="$packages python3-$module"
+done
+want sidekiq ruby-sidekiq
 [ -z "$packages" ] && exit 0
 if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
   echo "some tests need these packages, by their names in Debian:$packages" >&2
