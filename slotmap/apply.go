@@ -84,6 +84,8 @@ func applier(k Kind) func(*draft, Change) error {
 		return applyFinishRecovery
 	case KindCancelRecovery:
 		return applyCancelRecovery
+	case KindNameAnother:
+		return applyNameAnother
 	case KindRaiseLevel:
 		return applyRaiseLevel
 	case KindBeginMigrations:
@@ -173,6 +175,7 @@ func (d *draft) finish() *Map {
 		d.reindex()
 	}
 	d.cancelOutdated()
+	d.keepSentinelMaster()
 	next := d.Map
 	next.Version++
 	return &next

@@ -43,6 +43,7 @@ const (
 	KindBeginRecovery    Kind = "begin-recovery"
 	KindFinishRecovery   Kind = "finish-recovery"
 	KindCancelRecovery   Kind = "cancel-recovery"
+	KindNameAnother      Kind = "name-another"
 )
 
 // The kinds that only release 0.2.0 has written. They have no constructors: see legacy.go.

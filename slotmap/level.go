@@ -53,6 +53,7 @@ const (
 	//   - A map lists the clusters that it succeeds (Recovered), and a config file may have a seal.
 	//   - Recoveries of one group: Group.Recovery, Group.Seed, and their three kinds of changes.
 	//   - Node.Access: client addresses, and the standalone and Sentinel ports.
+	//   - Map.SentinelMaster, and NameAnother.
 	//   - Requests and waiters with tickets, and the withdrawal of a tunnel (fsm/tickets.go).
 	//   - Tunnels (bus.KindTunnel).
 	LevelThird Level = 3

@@ -32,6 +32,8 @@ type Map struct {
 
 	users   []*User // sorted by name
 	usersAt uint64  // version in which they changed last; 0: never
+
+	sentinelMaster NodeID // see sentinel.go; "": none
 }
 
 // NewMap makes the map of a cluster of one node and its group, with no slots.

@@ -70,6 +70,7 @@ func ownDirectives() map[string]string {
 		"standalone-port":          "ours",
 		"standalone-tls-port":      "ours",
 		"standalone-timeout":       "ours",
+		"sentinel-master-names":    "ours",
 		"sentinel-port":            "ours",
 
 		"commandlog-execution-slower-than":  "of Valkey 8.1, as the next ones",

@@ -60,6 +60,7 @@ func (s *Server) ServeStandaloneTLS(ln net.Listener) error {
 type portKind struct {
 	tls        *tls.Config // nil: none
 	standalone bool
+	sentinel   bool
 }
 
 func (s *Server) accept(ln net.Listener, kind portKind) error {
@@ -186,7 +187,10 @@ func (s *Server) register(nc net.Conn, kind portKind) *Conn {
 	}
 	r.lastID++
 	c := newConn(s, nc, r.lastID)
-	c.standalone = kind.standalone
+	c.standalone, c.sentinel = kind.standalone, kind.sentinel
+	if kind.sentinel {
+		c.hub = s.sentinel.hub
+	}
 	if kind.tls != nil {
 		c.encrypt(kind.tls)
 	} else if s.loop.serves(nc) {

@@ -243,7 +243,7 @@ func (c *Conn) line(self *Conn) string {
 	if spec := h.last.Load(); spec != nil {
 		last = spec.Name
 	}
-	channels, patterns, sharded := c.srv.hub.Counts(c)
+	channels, patterns, sharded := c.hub.Counts(c)
 	line := fmt.Sprintf("id=%d addr=%v laddr=%v fd=-1 name=%s age=%d idle=%d flags=%s db=%d "+
 		"sub=%d psub=%d ssub=%d multi=%d qbuf=%d qbuf-free=%d argv-mem=0 multi-mem=0 rbs=0 rbp=0 "+
 		"obl=0 oll=%d omem=%d tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d",

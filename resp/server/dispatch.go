@@ -94,6 +94,8 @@ func (q *call) passChecks(c *Conn) (text string) {
 	checks := c.srv.checks
 	if c.standalone {
 		checks = c.srv.standaloneChecks
+	} else if c.sentinel {
+		return q.passSentinel(c)
 	}
 	for i := range checks {
 		if text := checks[i].pass(c, q); text != "" {

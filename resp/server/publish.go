@@ -43,6 +43,10 @@ const maxNames = 1_000_000
 
 const errTooManyNames = "ERR too many names in one command"
 
+func newHub() *pubsub.Hub[*Conn] {
+	return pubsub.New(func(c *Conn, yes bool) { c.shared.setFlag(flagPubSub, yes) })
+}
+
 func pubsubCommands() []front {
 	subscribe := func(
 		name, since, summary string, arity int, channels command.ChannelArgs, run runner,
@@ -97,7 +101,7 @@ func subscribeTo(k pubsub.Kind) runner {
 		user := c.session.user
 		c.pushing(w, func() {
 			for _, name := range args[1:] {
-				n := s.hub.Subscribe(c, k, string(name))
+				n := c.hub.Subscribe(c, k, string(name))
 				writeSubscription(w, began, name, n)
 			}
 		})
@@ -127,10 +131,10 @@ func subscribeSharded(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 // unsubscribeFrom ends the subscriptions that a client names, or all of one kind.
 func unsubscribeFrom(k pubsub.Kind) runner {
 	_, ended := subscriptionWords(k)
-	return func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
+	return func(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		names := args[1:]
 		if len(names) == 0 {
-			for _, name := range s.hub.Names(c, k) {
+			for _, name := range c.hub.Names(c, k) {
 				names = append(names, []byte(name))
 			}
 		}
@@ -143,7 +147,7 @@ func unsubscribeFrom(k pubsub.Kind) runner {
 		c.shared.setFlag(flagUnsubscribed, true)
 		c.pushing(w, func() {
 			for _, name := range names {
-				writeSubscription(w, ended, name, s.hub.Unsubscribe(c, k, string(name)))
+				writeSubscription(w, ended, name, c.hub.Unsubscribe(c, k, string(name)))
 			}
 		})
 		c.countSubscriptions()
@@ -153,7 +157,7 @@ func unsubscribeFrom(k pubsub.Kind) runner {
 
 // countSubscriptions updates the client's memory for its subscriptions (client_list.go).
 func (c *Conn) countSubscriptions() {
-	now := int64(c.srv.hub.Weight(c))
+	now := int64(c.hub.Weight(c))
 	c.addMemory(now - c.subscribed)
 	c.subscribed = now
 }
@@ -387,7 +391,7 @@ func (s *Server) sendTo(on ports, to subscription, write func(w *resp.Writer)) (
 // hasSubscription reports whether the client still has the subscription that a message is for. It
 // looks only if the client has ever lost one.
 func (c *Conn) hasSubscription(to *subscription) bool {
-	return !c.shared.has(flagUnsubscribed) || c.srv.hub.Has(c, to.kind, to.name)
+	return !c.shared.has(flagUnsubscribed) || c.hub.Has(c, to.kind, to.name)
 }
 
 // writeMessage writes a published message. first holds its type and, for pmessage, the pattern.

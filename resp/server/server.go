@@ -52,7 +52,7 @@ const (
 	lastRepliesSeconds     = 60
 )
 
-// Deps are what a Server is made of. All but Dial, Time and Proxy are required.
+// Deps are what a Server is made of. All but Dial, Time, CutOff and Proxy are required.
 type Deps struct {
 	Config   *config.Live
 	Topology Topology
@@ -77,6 +77,9 @@ type Deps struct {
 
 	// Time corrects a reading of the wall clock, in ms since 1970, for TIME; nil: it is right.
 	Time func(wall int64) int64
+
+	// CutOff reports whether this node has long heard nothing of the metadata group; nil: never.
+	CutOff func() bool
 }
 
 // Dialer connects to host:port.
@@ -118,6 +121,7 @@ type Server struct {
 	rewriting        permits                     // one CONFIG REWRITE or ACL SAVE at a time
 	monitors         monitors
 	hub              *pubsub.Hub[*Conn] // who listens to which channels (publish.go)
+	sentinel         sentinelPort
 	peers            Peers
 	dialer           Dialer
 
@@ -169,7 +173,7 @@ func New(d Deps) (*Server, error) {
 		events: d.Events, dialer: d.Dial, checks: checks(), stats: &Stats{}, started: time.Now(),
 		ended: make(chan struct{}), handshakes: processors.HalfLong(),
 		syncs: make(permits, maxSyncs), migrations: make(permits, 1), rewriting: make(permits, 1),
-		hub: pubsub.New(func(c *Conn, yes bool) { c.shared.setFlag(flagPubSub, yes) }),
+		hub: newHub(),
 	}
 	s.standaloneChecks = standaloneChecks()
 	if s.dialer == nil {
@@ -187,6 +191,9 @@ func New(d Deps) (*Server, error) {
 	})
 	if err := s.buildTable(d.Specs); err != nil {
 		return nil, fmt.Errorf("server: command table: %w", err)
+	}
+	if err := s.sentinel.init(d.CutOff); err != nil {
+		return nil, fmt.Errorf("server: commands of the Sentinel port: %w", err)
 	}
 	s.accounts.commands, s.accounts.changing = acl.NewCommands(s.table), make(permits, 1)
 	s.accounts.kept = d.KeptUsers

@@ -8,6 +8,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/acl"
 	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/resp/server/sentinel"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -282,7 +283,7 @@ func hello(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 			text = fmt.Sprintf(errHelloOptionF, rest[0])
 		}
 	}
-	if text == "" && !c.authenticated() {
+	if text == "" && !c.authenticated() && !c.sentinel {
 		text = errHelloNoAuth
 	}
 	if text != "" {
@@ -291,6 +292,10 @@ func hello(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	}
 	if proto != 0 {
 		c.setProto(proto)
+	}
+	if c.sentinel {
+		sentinel.Hello(c.session.proto, c.id, w)
+		return
 	}
 	s.describe(c, w)
 }

@@ -274,7 +274,7 @@ func (c *Conn) unsubscribed() {
 // leaveChannels ends all subscriptions of a client, without a confirmation. It does not block.
 func (c *Conn) leaveChannels() {
 	if c.shared.has(flagPubSub) {
-		c.srv.hub.Leave(c)
+		c.hub.Leave(c)
 		c.srv.sendNoticeSoon()
 	}
 	c.hear(hearing{})

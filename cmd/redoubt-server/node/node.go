@@ -243,6 +243,7 @@ func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
 		Specs: specs, Scripts: engine, Log: n.Log,
 		Databases: n.agent.Databases, CrossSlots: n.agent.CrossSlots, Dial: n.Deps.Bus.Dial,
 		Time:      n.shard.trustedTime,
+		CutOff:    n.isCutOff,
 		KeptUsers: func() []*slotmap.User { return n.identity.Record().Kept.Users },
 	})
 	if err != nil {
@@ -319,6 +320,7 @@ func (n *Node) shutdown() {
 	}
 	if n.server != nil {
 		n.server.Close()
+		n.nameAnother()
 	}
 	n.agent.Close()
 	if n.Bus != nil {

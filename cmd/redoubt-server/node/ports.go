@@ -86,6 +86,7 @@ func (n *Node) openClientPorts(ready <-chan struct{}) error {
 	}{
 		{c.Network.Port, s.Serve}, {c.TLS.Port, s.ServeTLS},
 		{c.Standalone.Port, s.ServeStandalone}, {c.Standalone.TLSPort, s.ServeStandaloneTLS},
+		{c.Standalone.SentinelPort, s.ServeSentinel},
 	} {
 		if err := n.openClientPort(p.port, ready, p.serve); err != nil {
 			return err

@@ -51,6 +51,8 @@ var meanings = map[string]string{
 	"replica-read-consistency": "`linearizable` or `stale`; see below",
 	"requirepass":              "password of clients, and of nodes that join",
 
+	"sentinel-master-names": "the names that `SENTINEL MASTERS` lists and `+switch-master` announces",
+
 	"sentinel-port":       "where the node [answers as a Sentinel](one-address.md); 0 is none",
 	"standalone-port":     "where the node is [one standalone Redis](one-address.md); 0 is none",
 	"standalone-timeout":  "milliseconds for which a command on that port waits for a master",

@@ -2,6 +2,8 @@ package config
 
 import (
 	"fmt"
+	"regexp"
+	"strings"
 	"time"
 )
 
@@ -20,6 +22,7 @@ type Standalone struct {
 	Port, TLSPort int           // 0: none
 	SentinelPort  int           // 0: none
 	Timeout       time.Duration // how long a command waits for a master
+	MasterNames   []string      // under which the Sentinel port lists and announces the master
 }
 
 // Open reports whether the node has a standalone port.
@@ -31,13 +34,28 @@ func standaloneDirectives() []directive {
 		integer("standalone-tls-port", "0", 0, maxPort).with(immutable),
 		integer("standalone-timeout", "30000", minStandaloneTimeoutMilli, maxStandaloneTimeoutMilli),
 		integer("sentinel-port", "0", 0, maxPort).with(immutable),
+		special("sentinel-master-names", "mymaster", parseMasterNames),
 	}
+}
+
+// maxMasterNamesBytes bounds sentinel-master-names.
+const maxMasterNamesBytes = 1024
+
+// parseMasterNames admits no blank or comma in a name: messages and INFO use them as separators.
+func parseMasterNames(_ string, words []string) (string, error) {
+	names := strings.Join(words, " ")
+	valid := regexp.MustCompile(`^[\w.:-][\w.: -]*$`)
+	if len(names) > maxMasterNamesBytes || !valid.MatchString(names) {
+		return "", refusal("it takes names of letters, digits and any of _.:-, up to 1024 bytes in all")
+	}
+	return names, nil
 }
 
 func (c *Config) standalone() Standalone {
 	return Standalone{
 		Port: c.int("standalone-port"), TLSPort: c.int("standalone-tls-port"),
 		SentinelPort: c.int("sentinel-port"),
+		MasterNames:  c.words("sentinel-master-names"),
 		Timeout:      c.span("standalone-timeout", time.Millisecond),
 	}
 }

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -16,8 +17,9 @@ func TestStandaloneDirectives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := Standalone{Port: 7100, TLSPort: 7101, SentinelPort: 7102, Timeout: 30 * time.Second}
-	if c.Standalone != want || !c.TLS.Serves {
+	want := Standalone{Port: 7100, TLSPort: 7101, SentinelPort: 7102, Timeout: 30 * time.Second,
+		MasterNames: []string{"mymaster"}}
+	if !reflect.DeepEqual(c.Standalone, want) || !c.TLS.Serves {
 		t.Errorf("%+v, and TLS is served: %v", c.Standalone, c.TLS.Serves)
 	}
 }
@@ -52,6 +54,7 @@ func TestStandaloneRefusals(t *testing.T) {
 		"--tls-port 7000 --standalone-tls-port 7000":  "standalone-tls-port and tls-port",
 		"--standalone-port 7000 --sentinel-port 7000": "sentinel-port and standalone-port",
 		"--sentinel-port 26379":                       "sentinel-port needs",
+		"--sentinel-master-names a b,c":               "names of letters",
 		"--standalone-timeout 30":                     "between 100 and",
 	} {
 		if _, err := parseOptions(options); err == nil || !strings.Contains(err.Error(), want) {

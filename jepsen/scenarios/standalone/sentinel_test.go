@@ -1,0 +1,208 @@
+package standalone
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/sim"
+	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
+	"github.com/redoubtdb/redoubt/resp/client"
+)
+
+const sentinelPort = "26379"
+
+// withSentinels is oneGroup with Sentinel ports, all of which name host 0.
+func withSentinels(t *testing.T, f func(t *testing.T, c *sim.Cluster), args ...string) {
+	t.Helper()
+	oneGroup(t, func(t *testing.T, c *sim.Cluster) {
+		awaitNamed(t, c, 0, 0, 1, 2)
+		f(t, c)
+	}, append([]string{"--sentinel-port", sentinelPort}, args...)...)
+}
+
+func connectSentinel(t *testing.T, c *sim.Cluster, host int) plain {
+	t.Helper()
+	conn, err := client.Open(context.Background(), c.Dial,
+		net.JoinHostPort(c.Name(host), sentinelPort), patience)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(conn.Close)
+	return plain{conn, t}
+}
+
+// hostAndPort is how a Sentinel writes the standalone port of a host.
+func hostAndPort(c *sim.Cluster, host int) string {
+	return c.IP(host) + " " + strconv.Itoa(sim.StandalonePort)
+}
+
+// namedBy returns the host that a Sentinel port names, -1 for none.
+func namedBy(t *testing.T, c *sim.Cluster, sentinel int) int {
+	t.Helper()
+	p := connectSentinel(t, c, sentinel)
+	defer p.Close()
+	got := p.must("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "any")
+	for host := range c.Hosts {
+		if got == "["+hostAndPort(c, host)+"]" {
+			return host
+		}
+	}
+	if got != "nil" {
+		t.Fatalf("host %d names %s", sentinel, got)
+	}
+	return -1
+}
+
+func awaitNamed(t *testing.T, c *sim.Cluster, host int, sentinels ...int) {
+	t.Helper()
+	simtest.Await(t, fmt.Sprintf("hosts %v name host %d", sentinels, host), func() bool {
+		return !slices.ContainsFunc(sentinels, func(s int) bool { return namedBy(t, c, s) != host })
+	})
+}
+
+func switchMessage(c *sim.Cluster, name string, from, to int) string {
+	return fmt.Sprintf("+switch-master %s %s %s]", name, hostAndPort(c, from), hostAndPort(c, to))
+}
+
+// listen subscribes to +switch-master.
+func listen(t *testing.T, c *sim.Cluster, host int) plain {
+	t.Helper()
+	p := connectSentinel(t, c, host)
+	p.gets("[subscribe +switch-master 1]", "SUBSCRIBE", "+switch-master")
+	return p
+}
+
+// When the named node dies, the others name the new master and announce it under each name.
+func TestSentinelFollowsKilledMaster(t *testing.T) {
+	withSentinels(t, func(t *testing.T, c *sim.Cluster) {
+		byChannel, byPattern := listen(t, c, 1), connectSentinel(t, c, 2)
+		byPattern.must("PSUBSCRIBE", "*")
+		simtest.KillUntilFailed(t, c, 0)
+		master := c.MasterSoon("key")
+		for _, name := range []string{"a", "b"} {
+			want := switchMessage(c, name, 0, master)
+			if got := byChannel.next(); got != "[message "+want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+			if got := byPattern.next(); got != "[pmessage * "+want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		}
+		down := fmt.Sprintf("ip %s port %s runid %s flags s_down", c.IP(0), sentinelPort, c.ID(0))
+		got := connectSentinel(t, c, 1).must("SENTINEL", "SENTINELS", "a")
+		if !strings.Contains(got, down) || strings.Count(got, "runid") != 2 {
+			t.Errorf("the other Sentinels: %s", got)
+		}
+		simtest.Start(t, c, 0)
+		awaitNamed(t, c, master, 0, 1, 2)
+	}, "--sentinel-master-names", "a", "b")
+}
+
+// Clients drop their connections at +switch-master, so a living node stays named whoever is the
+// master. A node that restarts names it too.
+func TestSentinelKeepsLivingNode(t *testing.T) {
+	withSentinels(t, func(t *testing.T, c *sim.Cluster) {
+		listener := listen(t, c, 2)
+		simtest.HandOver(t, c, 1)
+		simtest.KillUntilFailed(t, c, 1)
+		simtest.Start(t, c, 1)
+		simtest.HandOver(t, c, 1)
+		awaitNamed(t, c, 0, 0, 1, 2)
+		listener.gets("[pong ]", "PING") // a message would come first
+	})
+}
+
+// A node that stops has another one named before it is gone, without waiting to be marked as failed.
+func TestSentinelLeavesStoppingNode(t *testing.T) {
+	withSentinels(t, func(t *testing.T, c *sim.Cluster) {
+		c.Stop(0)
+		began := time.Now()
+		awaitNamed(t, c, c.MasterSoon("key"), 1, 2)
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("another node is named after %v", took)
+		}
+	}, "--cluster-node-timeout", "5000")
+}
+
+// A node that is cut off names nobody, so that clients ask the next Sentinel. Its subscribers hear
+// of the change when it is back.
+func TestCutOffSentinel(t *testing.T) {
+	withSentinels(t, func(t *testing.T, c *sim.Cluster) {
+		listener := listen(t, c, 0)
+		simtest.IsolateUntilFailed(t, c, 0, 1)
+		awaitNamed(t, c, -1, 0)
+		p := connectSentinel(t, c, 0)
+		p.refused("NOQUORUM", "SENTINEL", "CKQUORUM", "mymaster")
+		if got := p.must("SENTINEL", "MASTERS"); !strings.Contains(got, "flags s_down,master") {
+			t.Errorf("the masters: %s", got)
+		}
+		master := namedBy(t, c, 1)
+		c.Net.HealAll()
+		if got, want := listener.next(), switchMessage(c, "mymaster", 0, master); got != "[message "+want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+		awaitNamed(t, c, master, 0, 1, 2)
+	})
+}
+
+// The port needs no password, and gives no data and changes nothing even with one.
+func TestSentinelPortOnlyTellsAddresses(t *testing.T) {
+	withSentinels(t, func(t *testing.T, c *sim.Cluster) {
+		admin := simtest.ConnectTo(t, c, 0)
+		simtest.Do(t, c, 0, "ACL", "SETUSER", "admin", "on", ">secret", "~*", "&*", "+@all")
+		if _, err := admin.Ask("AUTH", "admin", "secret"); err != nil {
+			t.Fatal(err)
+		}
+		listener := listen(t, c, 0)
+		if _, err := admin.Ask("ACL", "SETUSER", "default", "off", "-@all", "resetchannels"); err != nil {
+			t.Fatal(err)
+		}
+		connect(t, c, 0).refused("NOAUTH", "PING")
+
+		p := connectSentinel(t, c, 0)
+		p.gets("[sentinel [mymaster]]", "ROLE")
+		p.gets("OK", "CLIENT", "SETINFO", "LIB-NAME", "test")
+		p.gets("[]", "SENTINEL", "REPLICAS", "mymaster")
+		p.gets(string(c.ID(0)), "SENTINEL", "MYID")
+		if got := p.must("HELLO", "2"); !strings.Contains(got, "mode sentinel") {
+			t.Errorf("HELLO: %s", got)
+		}
+		if got := p.must("INFO"); !strings.Contains(got, "master0:name=mymaster,status=ok") ||
+			strings.Contains(got, "config_file") {
+			t.Errorf("INFO: %s", got)
+		}
+		p.refused("WRONGPASS", "AUTH", "admin", "wrong")
+		p.gets("OK", "AUTH", "admin", "secret")
+		for _, line := range []string{
+			"GET a", "SET a b", "GET", "MULTI", "EXEC", "EVAL return 0", "PUBLISH +switch-master x",
+			"SSUBSCRIBE a", "MONITOR", "CONFIG GET *", "CLIENT LIST", "CLIENT KILL ID 1", "ACL LIST",
+			"CLUSTER NODES", "SHUTDOWN", "SYNC", "RESET", "NONSENSE",
+		} {
+			p.refused("ERR unknown command", strings.Fields(line)...)
+		}
+		p.refused("SENTINEL FAILOVER is not supported", "SENTINEL", "FAILOVER", "mymaster")
+		p.refused("wrong number", "SENTINEL", "MASTER")
+		p.refused("wrong number", "SENTINEL")
+		p.refused("unknown subcommand", "SENTINEL", "NONSENSE")
+		p.refused("allows 32", "SUBSCRIBE", strings.Repeat("x", 257))
+		for i := range 32 {
+			p.must("PSUBSCRIBE", strconv.Itoa(i))
+		}
+		p.refused("allows 32", "SUBSCRIBE", "more")
+		p.refused("only (P|S)SUBSCRIBE", "SENTINEL", "MASTERS")
+
+		if _, err := admin.Ask("SENTINEL", "MASTERS"); err == nil {
+			t.Error("the cluster port knows SENTINEL")
+		}
+		if n, err := admin.Ask("PUBLISH", "+switch-master", "forged"); err != nil || n.String() != "0" {
+			t.Errorf("PUBLISH: %v, %v", n, err)
+		}
+		listener.gets("[pong ]", "PING") // a message would come first
+	})
+}
