@@ -45,7 +45,9 @@ func TestUpgrade(t *testing.T) {
 	})
 	awaitLevel(t, c, slotmap.BaseLevel, 0, last)
 	// A node has got another address since its upgrade, as a pod does. It goes back all the same.
-	succeeds(t, c, 0, "CONFIG", "SET", "cluster-announce-hostname", "localhost")
+	// Its client address, which the last release could not decode, must not reach the old node.
+	succeeds(t, c, 0, "CONFIG", "SET", "cluster-announce-hostname", "localhost",
+		"cluster-announce-client-ipv6", "2001:db8::1")
 	eventually(t, "the old node knows the new address", func() bool {
 		return strings.Contains(c.Call(last, "CLUSTER", "NODES").Value.String(), ",localhost")
 	})

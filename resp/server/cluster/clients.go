@@ -13,7 +13,7 @@ import (
 
 // Caller is where a connection comes from.
 type Caller struct {
-	IP  netip.Addr // invalid if it has none, as on a Unix socket
+	IP  netip.Addr // invalid if it has none, as on a pipe
 	TLS bool
 }
 

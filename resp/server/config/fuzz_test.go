@@ -86,6 +86,7 @@ func FuzzSet(f *testing.F) {
 		{"oom-score-adj-values", "1 2 3"}, {"latency-tracking-info-percentiles", "50 99.9"},
 		{"TIMEOUT", "-1"}, {"proto-max-bulk-len", "1mb"}, {"shutdown-on-sigterm", "nosave now"},
 		{"cluster-announce-ip", "::1"}, {"dir", "/"}, {"slowlog-max-len", "1k"},
+		{"cluster-inside-networks", "10.0.0.0/8 !10.0.0.1 fd00::/8"},
 	} {
 		f.Add(seed[0], seed[1])
 	}

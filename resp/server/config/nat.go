@@ -44,12 +44,8 @@ func checkIPv6(value string) error {
 // excepted.
 type networks struct{ listed, excepted []netip.Prefix }
 
-// IsInside reports whether a client that calls from ip is told the nodes' own addresses. A client
-// without an address, as on a Unix socket, counts as one that calls from 127.0.0.1.
+// IsInside reports whether a client that calls from ip is told the nodes' own addresses.
 func (c *Cluster) IsInside(ip netip.Addr) bool {
-	if !ip.IsValid() {
-		ip = netip.AddrFrom4([4]byte{127, 0, 0, 1})
-	}
 	ip = ip.Unmap().WithZone("")
 	has := func(p netip.Prefix) bool { return p.Contains(ip) }
 	return slices.ContainsFunc(c.inside.listed, has) && !slices.ContainsFunc(c.inside.excepted, has)
