@@ -1,6 +1,6 @@
 #!/bin/sh
 # As root on Debian, installs what the tests compare with: redis-server, redis-cli, redis-check-rdb, tclsh and redis-py;
-# the frameworks Sidekiq, Celery and RQ; and ip and mkfs.ext4, with which nodes get a network and disks of their own.
+# the frameworks Sidekiq, Celery and RQ; and ip, nft and mkfs.ext4, with which nodes get a network, NAT and disks of their own.
 # For anybody else it only names the packages.
 set -eu
 packages=
@@ -9,6 +9,7 @@ want redis-server redis-server
 want redis-cli redis-tools
 want tclsh tcl
 [ "$(uname)" != Linux ] || [ -x /usr/sbin/ip ] || want ip iproute2
+[ "$(uname)" != Linux ] || [ -x /usr/sbin/nft ] || want nft nftables
 [ "$(uname)" != Linux ] || [ -x /usr/sbin/mkfs.ext4 ] || want mkfs.ext4 e2fsprogs
 for module in redis celery rq; do
   /usr/bin/python3 -c "import $module" 2>/dev/null || packages="$packages python3-$module"
