@@ -181,6 +181,9 @@ type Message struct {
 // abandoned request are lost.
 func (r *Request) Messages() []Message { return r.messages }
 
+// AddMessage is for the proxy of a script that has run on another node: see Messages.
+func (r *Request) AddMessage(m Message) { r.messages = append(r.messages, m) }
+
 // PublishOrder chains the requests whose scripts or transactions publish, in the order of the log.
 // The requests of an entry are answered at the same time, and each connection sends its own
 // messages. Without the chain a subscriber could hear of a key's new value before the old one.
@@ -211,10 +214,17 @@ func (e *Events) LastPublisher() *Publisher { return e.lastPublisher.Load() }
 
 // orderMessages appends a request that was just applied to the chain, if it publishes.
 func (m *Machine) orderMessages(r *Request) {
-	if m.events != nil && r.Claimed() && !r.stale && r.publishes() {
+	if m.events != nil && r.Claimed() && !r.stale {
+		m.events.OrderMessages(r)
+	}
+}
+
+// OrderMessages appends a request that was just answered to the chain, if it publishes.
+func (e *Events) OrderMessages(r *Request) {
+	if r.publishes() {
 		sent := make(chan struct{})
 		own := &Publisher{sent, sync.OnceFunc(func() { close(sent) })}
-		r.order = PublishOrder{m.events.lastPublisher.Swap(own), own}
+		r.order = PublishOrder{e.lastPublisher.Swap(own), own}
 	}
 }
 

@@ -90,6 +90,9 @@ type Notes struct {
 // was told. It needs Notes, which the frontend gives to every script for its timing.
 func (op *Op) ErrorCounted() bool { return op.Notes != nil && op.Notes.errorCounted }
 
+// SetErrorCounted is for the proxy of a script that has run on another node: see ErrorCounted.
+func (n *Notes) SetErrorCounted() { n.errorCounted = true }
+
 func (op *Op) timed() bool { return op.Notes != nil && op.Notes.Timed }
 
 // caller returns the user whose permissions apply to the op's script, or nil if it is unrestricted.
@@ -122,6 +125,8 @@ type Watch struct {
 	// acknowledging, changes the value but not the revision, since WATCH must not notice it. An
 	// entry may carry a digest from LevelSecond on.
 	Digest uint64
+	// ID names the watch in the proxy of a standalone port; else it is 0. It is not logged.
+	ID uint64
 }
 
 // IsWrite reports whether the op must go through the log.

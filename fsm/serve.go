@@ -250,6 +250,9 @@ func (op *Op) Withdraws() (client *Waiting, yes bool) {
 	return op.withdraws.client, true
 }
 
+// Ending returns how an op that Withdraws ends the wait.
+func (op *Op) Ending() Ending { return op.withdraws.how }
+
 // withdraw runs an op made by Withdraw.
 func (r *runner) withdraw(d *withdrawal, out *resp.Writer) {
 	if d.tunnel != 0 {

@@ -120,7 +120,7 @@ func (m *Machine) viewUpTo(most int, r *runner, op *Op, w *resp.Writer, now int6
 
 func (m *Machine) view(r *runner, op *Op, w *resp.Writer, now int64) ViewResult {
 	lock := m.lockFor(op)
-	if !m.tryReadLock(lock) {
+	if !lock.TryRLock() && !m.awaitLock(r, lock) {
 		return Busy
 	}
 	defer lock.RUnlock()
@@ -141,8 +141,14 @@ func (m *Machine) view(r *runner, op *Op, w *resp.Writer, now int64) ViewResult 
 	return r.viewed(w, mark)
 }
 
+// awaitLock is tryReadLock for a view. A QuickView gives up at once while a script runs.
+func (m *Machine) awaitLock(r *runner, lock *sync.RWMutex) bool {
+	quick := r.ctx.MaxElements == command.QuickRead
+	return !(quick && m.running.oldest() != nil) && m.tryReadLock(lock)
+}
+
 // tryReadLock takes a lock for reading. It gives up when a script that has the lock has been
-// running for too long. The first try is a direct call, since every read comes through here.
+// running for too long.
 func (m *Machine) tryReadLock(lock *sync.RWMutex) bool {
 	return lock.TryRLock() || m.tryToLock(lock.TryRLock, lock.RLock)
 }

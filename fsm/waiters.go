@@ -90,6 +90,9 @@ type Waiting struct {
 // Waits reports whether the command has left a waiter. The wait may have ended since.
 func (client *Waiting) Waits() bool { return client.waits.Load() }
 
+// SetWaits is for the proxy of a command that has left its waiter on another node: see Waits.
+func (client *Waiting) SetWaits() { client.waits.Store(true) }
+
 // IsGone calls Gone, if that is set.
 func (client *Waiting) IsGone() bool { return client.Gone != nil && client.Gone() }
 

@@ -122,6 +122,20 @@ const (
 	ErrUnblockedByClient = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 )
 
+// Errors of a standalone port. The command did not run.
+const (
+	ErrSeveralMasters = "CROSSSLOT The keys of this command are on several masters. Give keys " +
+		"that are used together the same hash tag, as in {user1}:name and {user1}:mail"
+	ErrAllMasters = "CROSSSLOT This command needs all masters at once, which no hash tag can " +
+		"avoid. Use SCAN, or send it to the cluster port of each master"
+	ErrNoMaster = "NOTRUN no master was reached within standalone-timeout; this command did " +
+		"not run and may be sent again"
+	ErrNoOwner     = "NOTRUN no master owns the hash slot of this key; see CLUSTER ADDSLOTS"
+	ErrStopping    = "NOTRUN this node is stopping; this command did not run"
+	ErrDismissed   = "ERR the command was not run: this connection is being closed"
+	ErrNotForEntry = "ERR the request is too large for one entry of the log"
+)
+
 // IsRefusal reports whether an error is one of ours on which a client library may send a whole
 // pipeline again. It compares texts, not codes: a script may write, and then return any code.
 func IsRefusal(text []byte) bool {

@@ -51,6 +51,9 @@ func (w *Writer) Muted() bool { return w.mute }
 // limit.
 func (w *Writer) SetLimit(n int) { w.limit, w.checkAt = n, min(n, budgetStep) }
 
+// Limit returns what SetLimit has set.
+func (w *Writer) Limit() int { return w.limit }
+
 // Overflowed reports whether something was dropped because of the limit or the budget.
 func (w *Writer) Overflowed() bool { return w.over }
 
@@ -135,9 +138,14 @@ func (w *Writer) Fresh() *Writer {
 // Append appends the content of o, and takes over what o has reserved from their budget. If o has
 // overflowed, w overflows too.
 func (w *Writer) Append(o *Writer) {
-	w.errors += o.errors
 	w.reserved += o.reserved
-	if w.Raw(o.buf); o.over {
+	w.AppendReplies(o.buf, o.errors, o.over)
+}
+
+// AppendReplies is Append for a Writer in another process, given its Bytes, Errors and Overflowed.
+func (w *Writer) AppendReplies(b []byte, errors int, overflowed bool) {
+	w.errors += errors
+	if w.Raw(b); overflowed {
 		w.overflow()
 	}
 }

@@ -80,7 +80,7 @@ const (
 		"to specify users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you " +
 		"have a Redis configuration file set) in order to store users in the Redis configuration."
 	errUserDeleted = "NOPERM the user of this connection has been deleted"
-	errKilled      = "ERR the command was not run: this connection is being closed"
+	errKilled      = resp.ErrDismissed
 	errUsersBusy   = "ERR users were not changed: earlier changes still wait for the metadata group"
 )
 
@@ -749,7 +749,9 @@ func (u caller) Refuse(spec *command.Spec, args [][]byte) (text string) {
 	case acl.DeniedChannel:
 		text = "ERR The user executing the script can't publish to the channel mentioned in the command"
 	}
-	u.c.srv.noteDenied(u.c, why, "lua", deniedObject(why, at, spec, args), u.user.Name)
+	if u.c != nil { // see ForwardedCaller
+		u.c.srv.noteDenied(u.c, why, "lua", deniedObject(why, at, spec, args), u.user.Name)
+	}
 	return text
 }
 

@@ -5,6 +5,7 @@
 // Besides the wiring it has the adapters by which the frontend reaches those parts:
 //
 //   - shard: commands with keys (shard.go)
+//   - proxy: the same on a standalone port, and for other nodes' (proxy.go)
 //   - admin: commands that change the cluster (admin.go, failover.go, migrate.go, recover.go)
 //   - saves: snapshots on demand (saves.go)
 //   - inspector: what the frontend shows (inspect.go)
@@ -34,6 +35,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/forward"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -54,6 +56,7 @@ type Node struct {
 	admin      *admin
 	inspector  *inspector
 	peers      *peers
+	proxy      *forward.Proxy
 	server     *server.Server
 	frontend   atomic.Pointer[server.Server] // server, once it knows the users
 }
@@ -95,7 +98,7 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 		n.addresses.SaveStamps(true)
 	}
 	n.Goroutines.Go(func() { n.addresses.StampLoop(greeted, n.agent.Progress) })
-	if err := n.startFrontend(specs, engine); err != nil {
+	if err := n.startFrontend(table, specs, engine); err != nil {
 		n.shutdown()
 		return nil, err
 	}
@@ -235,11 +238,16 @@ type administration struct {
 var _ server.Admin = administration{}
 
 // startFrontend opens the client port last, when everything that it needs is running.
-func (n *Node) startFrontend(specs []*command.Spec, engine *lua.Engine) error {
+func (n *Node) startFrontend(
+	table *command.Table, specs []*command.Spec, engine *lua.Engine,
+) error {
+	if err := n.openProxy(table); err != nil {
+		return err
+	}
 	s, err := server.New(server.Deps{
 		Config: n.Config, Topology: n.topology, Shard: n.shard, Inspect: n.inspector,
 		Admin: administration{n.membership, n.admin, n.saves, n.addresses},
-		Peers: n.peers, Events: n.agent.Events,
+		Peers: n.peers, Events: n.agent.Events, Proxy: n.proxy,
 		Specs: specs, Scripts: engine, Log: n.Log,
 		Databases: n.agent.Databases, CrossSlots: n.agent.CrossSlots, Dial: n.Deps.Bus.Dial,
 		Time:      n.shard.trustedTime,
@@ -319,8 +327,13 @@ func (n *Node) shutdown() {
 		defer time.AfterFunc(writesGrace, g.EndRequests).Stop()
 	}
 	if n.server != nil {
+		late := time.AfterFunc(writesGrace, n.proxy.Close)
 		n.server.Close()
+		late.Stop()
 		n.nameAnother()
+	}
+	if n.proxy != nil {
+		n.proxy.Close()
 	}
 	n.agent.Close()
 	if n.Bus != nil {
