@@ -88,6 +88,7 @@ func TestReplicaMakesTheReply(t *testing.T) {
 		ops := []Op{r.op("INCR n"), {Slot: NoSlot, Place: &Place{}}, middle, r.exec(nil),
 			r.exec(nil, "PING", "GET none"), r.exec(nil, "INCR n", "PING"),
 			r.exec([]Watch{{Key: []byte("n")}}, "INCR n", "PING")}
+		ops[4].Queue[0].Spec, ops[5].Queue[1].Spec = nil, nil // the rig's PING could run
 		req := ticketed(5, ops...)
 		req.W.SetProto(3)
 		req.W.OK() // an earlier reply, which is no part of the receipt
@@ -331,7 +332,8 @@ func checkLiveReceipts(t *rapid.T, batch []*Request, kept []Receipt) {
 			live = append(live, r.Receipt())
 		}
 	}
-	kept = slices.DeleteFunc(slices.Clone(kept), func(c Receipt) bool { return c.Kind == ReceiptEnded })
+	ended := func(c Receipt) bool { return c.Kind == ReceiptEnded }
+	kept = slices.DeleteFunc(slices.Clone(kept), ended)
 	if got, want := showReceipts(live...), showReceipts(kept...); got != want {
 		t.Fatalf("the requests say %s\nthe ring says    %s", got, want)
 	}

@@ -22,6 +22,7 @@
 //   - transfers (successor.go) chooses the next leader, diskSpace (space.go) deals with full disks,
 //     timekeeper (clock.go) with wrong clocks, and holdWatcher (hold.go) with an entry at which the
 //     process dies.
+//   - tunnels.go tells how a write that another node has forwarded runs exactly once.
 //
 // Invariants:
 //   - A request is answered from an applied entry or not at all: what certainly never will be
@@ -29,7 +30,7 @@
 //   - A read is answered only if leadership was proved after the value was read.
 //   - Gates change only through the group's own log.
 //
-// Lock order: inflight.mu, then queue.mu. Neither is held while calling into the
-// machine or the replica. A request's owner may be told its outcome while inflight.mu is held: the
-// callback must return at once, and take neither (pending.tell).
+// Lock order: inflight.mu, then tunnels.mu, then queue.mu. The first and the last are not held
+// while calling into the machine or the replica. A request's owner may be told its outcome while
+// inflight.mu is held: the callback must return at once, and take neither (pending.tell).
 package shardgroup
