@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/redoubtdb/redoubt/jepsen/tier"
+	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // Clusters behind the kernel's NAT. The nodes and this process are inside, in machineNet. One more
@@ -130,6 +131,10 @@ func (c *natCluster) runOn(machine int, cmd *exec.Cmd) (out string, err error) {
 	return out, err
 }
 
+func (c *natCluster) dialFromOutside(ctx context.Context, addr string) (net.Conn, error) {
+	return c.machines.Dial(ctx, c.outside, addr)
+}
+
 // side is where clients are.
 type side struct {
 	name    string
@@ -149,14 +154,16 @@ func (s side) on(node int, words ...string) (string, error) {
 func TestClusterClientsBehindNAT(t *testing.T) { onNAT(t, clusterClientsBehindNAT) }
 
 func clusterClientsBehindNAT(t *testing.T) {
-	const firstPublicPort = 8001
+	const firstPublicPort, sentinelPublicPort = 8001, 26379
 	c := behindNAT(t, 6)
+	c.Standalone, c.Sentinel = true, true
 	for i, p := range c.nodes {
 		c.forward(firstPublicPort+i, c.Addr(i), i%2 == 0)
 		p.args = append(p.args, "--cluster-announce-client-ipv4", publicIP,
 			"--cluster-announce-client-port", strconv.Itoa(firstPublicPort+i),
 			"--cluster-inside-networks", machineNet+"0/24", "!"+c.machines.Addr(c.gateway))
 	}
+	c.forward(sentinelPublicPort, c.SentinelAddr(1), false)
 	require(t, c.Form(1))
 	inside := side{"inside", machineNet, c.Addr, c.CLI}
 	outside := side{"outside", publicNet,
@@ -178,6 +185,15 @@ func clusterClientsBehindNAT(t *testing.T) {
 		}
 		out, _ := here.cli("--cluster", "check", here.addr(1))
 		contains(t, "--cluster check from "+here.name, out, agreed, covered, "1 slaves")
+	}
+	for addr, s := range map[string]side{
+		c.SentinelAddr(1): inside, fmt.Sprint(publicIP, ":", sentinelPublicPort): outside,
+	} {
+		s.addr = func(int) string { return addr }
+		eventually(t, "Sentinel names an address for "+s.name, func() bool {
+			out, _ := s.on(1, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+			return strings.HasPrefix(out, s.network)
+		})
 	}
 	killed := masterOfSlot0(t, c.Cluster)
 	writeThroughFailover(t, c.Cluster, killed, inside, outside)
@@ -244,4 +260,28 @@ func writeThroughFailover(t *testing.T, c *Cluster, master int, sides ...side) {
 	allGoOn("at first")
 	require(t, c.Signal(master, syscall.SIGKILL))
 	allGoOn("after the failover")
+}
+
+// A plain client outside needs one forwarded standalone port, and no announced address. On one
+// connection it writes to all masters, and does not notice that one is killed.
+func TestPlainClientBehindNAT(t *testing.T) { onNAT(t, plainClientBehindNAT) }
+
+func plainClientBehindNAT(t *testing.T) {
+	c := behindNAT(t, 4)
+	c.Standalone = true
+	require(t, c.FormGroups(2))
+	c.forward(6379, c.StandaloneAddr(3), true)
+	conn, err := client.Open(t.Context(), c.dialFromOutside, publicIP+":6379", clientTimeout*4)
+	require(t, err)
+	defer conn.Close()
+	for round := 1; round <= 20; round++ {
+		if round == 10 {
+			require(t, c.Signal(masterOfSlot0(t, c.Cluster), syscall.SIGKILL))
+		}
+		for _, key := range []string{"b", "a"} { // of the two masters
+			if r := conn.Do("INCR", key); r.Err != nil || r.Value.Integer() != round {
+				t.Fatalf("INCR %s number %d: %s, %v", key, round, r.Value, r.Err)
+			}
+		}
+	}
 }
