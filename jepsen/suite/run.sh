@@ -9,6 +9,9 @@
 # cases that failed without being named there, and those that are named and pass. Fails if there are any.
 # A case behind the word "skip" is not played at all.
 #
+# With SUITE_MODE=standalone it plays without cluster mode, against the standalone port of a replica
+# and a plain redis-server. Then expected-standalone.txt counts besides expected.txt.
+#
 # Many cases, such as those of ACL, are left out there, since they want servers that the suite has
 # started. With SUITE_OWN=yes it starts all servers (server.sh), and plays these cases too.
 #
@@ -20,7 +23,12 @@ cd "$(dirname "$0")/../.."
 here=$PWD/jepsen/suite
 dir=${SUITE_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/redoubt/suite}
 tags=${SUITE_TAGS--slow} limit=${SUITE_LIMIT:-300} own=${SUITE_OWN:-}
-first_port=${SUITE_PORT:-12000}
+first_port=${SUITE_PORT:-12000} mode=${SUITE_MODE:-cluster}
+case $mode:$own in
+  cluster:*) mode_flags=(--cluster-mode) lists=("$here/expected.txt") ;;
+  standalone:) mode_flags=() lists=("$here/expected.txt" "$here/expected-standalone.txt") ;;
+  *) echo 'SUITE_MODE is cluster, or standalone without SUITE_OWN' >&2; exit 2 ;;
+esac
 mkdir -p "$dir"
 
 fetch() { # Debian's source package has the suite
@@ -47,7 +55,7 @@ pace() {
   sed -i "s/^        if {!.deferred} {$/        $pause\n&/" "$client"
 }
 
-expected() { sed -E '/^(#|$)/d; s/  # .*//' "$here/expected.txt"; }
+expected() { sed -E '/^(#|$)/d; s/  # .*//' "${lists[@]}"; }
 
 free_port() {
   local p
@@ -82,23 +90,55 @@ note() {
     sed -E "s|^\[ok\]: (.*) \([0-9]+ ms\)$|ok $2: \1|; s|^\[err\]: (.*) in tests/.*|err $2: \1|" >>"$dir/$1.cases"
 }
 
-play_unit() {
-  local name=$1 unit=$2 port pid data log; shift 2
-  port=$(free_port) data=$(mktemp -d) log=$dir/$name/${unit//\//-}
-  (cd "$data" && exec "$@" --port "$port" --cluster-enabled yes --enable-debug-command yes --save '' >"$log.log" 2>&1) &
-  pid=$!
-  trap "kill -9 $pid 2>/dev/null; rm -rf $data" EXIT
-  until redis-cli -p "$port" PING 2>/dev/null | grep -q PONG; do
-    kill -0 "$pid" 2>/dev/null || { tail -n 5 "$log.log"; exit 1; }
+# await TEXT PORT COMMAND...: waits until the reply to a command has a text.
+await() {
+  local text=$1 port=$2 deadline=$((SECONDS + 60)); shift 2
+  until redis-cli -p "$port" "$@" 2>/dev/null | grep -q "$text"; do
+    ((SECONDS < deadline)) && kill -0 "${pids[@]}" 2>/dev/null || { tail -n 5 "$log".*log; exit 1; }
     sleep 0.1
   done
-  redis-cli -p "$port" CLUSTER ADDSLOTSRANGE 0 16383 >/dev/null
-  until redis-cli -p "$port" CLUSTER INFO | grep -q cluster_state:ok; do sleep 0.1; done
-  (cd "$dir/source" && timeout -k 5 "$limit" ./runtest --host 127.0.0.1 --port "$port" --cluster-mode --durable \
-    --clients 1 --tags "$tags" --baseport $((port + 10)) --portcount 30 \
+}
+
+# start PORT COMMAND...: starts a server in a folder of its own, and adds it to pids.
+start() {
+  local port=$1; shift
+  mkdir "$data/$port"
+  (cd "$data/$port" && exec "$@" --port "$port" --bind 127.0.0.1 --enable-debug-command yes --save '' \
+    >"$log.$port.log" 2>&1) &
+  pids+=($!)
+  trap "kill -9 ${pids[*]} 2>/dev/null; rm -rf $data" EXIT
+  await PONG "$port" PING
+}
+
+# serve NAME PORT COMMAND...: starts the server that the suite finds at a port.
+serve() {
+  local name=$1 port=$2 master=$(($2 + 1)) replica=$(($2 + 2)); shift 2
+  case $mode:$name in
+    cluster:*)
+      start "$port" "$@" --cluster-enabled yes
+      await OK "$port" CLUSTER ADDSLOTSRANGE 0 16383
+      await cluster_state:ok "$port" CLUSTER INFO ;;
+    standalone:redis) start "$port" "$@" ;;
+    standalone:redoubt) # the long time-out keeps the master in its role on a busy machine
+      start "$master" "$@" --databases 16 --cluster-node-timeout 10000
+      start "$replica" "$@" --standalone-port "$port" --cluster-node-timeout 10000
+      await OK "$master" CLUSTER ADDSLOTSRANGE 0 16383
+      await OK "$replica" CLUSTER MEET 127.0.0.1 "$master"
+      await OK "$replica" CLUSTER REPLICATE "$(redis-cli -p "$master" CLUSTER MYID)"
+      await master_link_status:up "$replica" INFO replication
+      await '^0$' "$port" EXISTS key ;;
+  esac
+}
+
+play_unit() {
+  local name=$1 unit=$2 port pids=() data log; shift 2
+  port=$(free_port) data=$(mktemp -d) log=$dir/$name/${unit//\//-}
+  serve "$name" "$port" "$@"
+  (cd "$dir/source" && timeout -k 5 "$limit" ./runtest --host 127.0.0.1 --port "$port" "${mode_flags[@]}" --durable \
+    --clients 1 --tags "$tags" --baseport $((port + 45)) --portcount 4 \
     --skipfile "$dir/skip" --single "$unit") >"$log" 2>&1 || true
   note "$name" "$unit" "$log"
-  kill -9 "$pid" 2>/dev/null; wait "$pid" 2>/dev/null || true
+  kill -9 "${pids[@]}" 2>/dev/null || true; wait "${pids[@]}" 2>/dev/null || true
   rm -rf "$data"
   trap - EXIT
 }
