@@ -47,7 +47,7 @@ func mayCopy(op *Op) bool {
 	if op.isExec() {
 		return len(op.Watch) == 0 && len(op.Queue) <= maxCopied && !op.touches(needsKeyspace)
 	}
-	return op.Spec != nil && !scripting(op.Spec)
+	return op.Spec != nil && !scripting(op.Spec) && !op.readsAnySlot()
 }
 
 // needsKeyspace reports whether copies of its keys are not enough for a command in a transaction.

@@ -66,7 +66,7 @@ func (r *runner) init(m *Machine, applier bool) {
 	r.ctx = command.Ctx{Keys: m.keys, Rand: &r.rand, Applying: applier, OnEvent: r.ctx.OnEvent,
 		Lookups: &r.lookups.Lookups, Compact: m.compact}
 	r.ctx.Call, r.ctx.Permits, r.ctx.Publish = r.call, r.permits, r.publish
-	r.ctx.Micros = r.micros
+	r.ctx.Micros, r.ctx.HasAllSlots = r.micros, m.servesAll
 	r.onChange, r.onClear = r.changed, m.waiters.cleared
 	if m.events != nil {
 		r.ctx.Wants, r.ctx.OnMiss = m.events.wantsEvent, r.missed

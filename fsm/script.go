@@ -208,7 +208,9 @@ func (r *runner) bind(spec *command.Spec, args [][]byte) (slot int32, text strin
 	}
 	switch {
 	case r.slot == ManySlots:
-		slot, text = r.served(args)
+		if slot, text = r.served(args); !r.singleSlotCalls && spec.ReadsAnySlot(args) {
+			slot = ManySlots
+		}
 	case len(r.keys) > 0:
 		text = r.bindTo(slotsOf(args, r.keys))
 		slot = r.slot
@@ -219,7 +221,7 @@ func (r *runner) bind(spec *command.Spec, args [][]byte) (slot int32, text strin
 		return slot, text
 	}
 	switch {
-	case allSlots(spec):
+	case allSlots(spec), slot == ManySlots && spec.ReadsAnySlot(args):
 		r.lockAll()
 	case slot == ManySlots:
 		for _, at := range r.keys {

@@ -60,6 +60,24 @@ func (r *runner) gate(slot uint16) (epoch uint64, open bool) {
 	return r.m.epochs[slot], r.m.serves(slot)
 }
 
+// servesAll reports whether the gates of all slots are open.
+func (m *Machine) servesAll() bool {
+	return !slices.ContainsFunc(m.gates[:], func(g Gate) bool { return g != GateOwned })
+}
+
+// readsAnySlot reports whether a command of the op may read keys in slots that it does not name.
+func (op *Op) readsAnySlot() bool {
+	if op.Slot != ManySlots {
+		return false
+	}
+	for i := range op.Queue {
+		if op.Queue[i].readsAnySlot() {
+			return true
+		}
+	}
+	return op.Spec != nil && op.Spec.ReadsAnySlot(op.Args)
+}
+
 // slotLocks are the locks of slots that the applier holds.
 type slotLocks struct {
 	all  bool
@@ -74,7 +92,7 @@ func (r *runner) lockSlotsOf(op *Op) {
 	switch {
 	case op.Spec != nil && allSlots(op.Spec) && r.m.keys.Len() == 0 && len(r.m.stages) == 0:
 		// A flush of nothing changes no slot, and to lock them all takes up to a millisecond.
-	case op.touches(allSlots):
+	case op.touches(allSlots), op.readsAnySlot():
 		r.lockAll()
 	case op.Slot == ManySlots:
 		var slots []int32

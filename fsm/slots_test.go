@@ -186,3 +186,48 @@ func TestFlushOfNothingTakesNoLocks(t *testing.T) {
 		t.Error("a key is flushed without its lock")
 	}
 }
+
+// SORT's patterns name keys in any slot only if the op says so, the level allows it, and this group
+// has all slots.
+func TestSortOverSlots(t *testing.T) {
+	r := newRig(t)
+	r.run("RPUSH l 1 2", "SET w1 9", "SET w2 8", "SET v1 one", "SET v2 two")
+	const store, read = "SORT l BY w* GET v* STORE {l}out", "SORT_RO l BY w* GET v*"
+	anywhere := func(line string) Op {
+		op := r.op(line)
+		op.Slot = ManySlots
+		return op
+	}
+	refused := func(got, text string) {
+		t.Helper()
+		if !strings.Contains(got, text) {
+			t.Errorf("%q lacks %q", got, text)
+		}
+	}
+	refused(r.do(r.op(store)), "denied in Cluster mode")
+	old, h := request(anywhere(store)), r.header()
+	h.Level = slotmap.LevelSecond
+	r.apply(encode(h, old), old)
+	refused(reply(old), "denied in Cluster mode")
+
+	h.Level = slotmap.LevelThird
+	both := request(anywhere(store), anywhere(read))
+	r.apply(encode(h, both), both)
+	r.expect(reply(both), ":2 *2 $3 two $3 one ")
+	script := opOf(r.table, [][]byte{[]byte("EVAL"), []byte("DEL {l}out;" + store), []byte("0")})
+	script.Slot = ManySlots
+	entry, order := evaluated(r.m, h, []*Request{request(script)})
+	r.apply(entry, order...)
+	r.expect(r.run("LRANGE {l}out 0 -1"), "*2 $3 two $3 one ")
+
+	op := anywhere(store)
+	r.m.run.lockSlotsOf(&op)
+	if !r.m.run.locks.all || mayCopy(&op) {
+		t.Error("it is run as if its arguments named all of its keys")
+	}
+	r.m.run.unlockSlots()
+	r.setGate("elsewhere", GateNone)
+	apart := request(anywhere(store))
+	r.apply(encode(h, apart), apart)
+	refused(reply(apart), "hash tag")
+}

@@ -56,6 +56,7 @@ const (
 	//   - Map.SentinelMaster, and NameAnother.
 	//   - Requests and waiters with tickets, and the withdrawal of a tunnel (fsm/tickets.go).
 	//   - Tunnels (bus.KindTunnel).
+	//   - SORT with patterns that name keys in any slot.
 	LevelThird Level = 3
 
 	// BaseLevel is known to every build that can run beside this one, so what it adds is written

@@ -25,6 +25,8 @@ type Ctx struct {
 	// Databases returns the number of databases. It is nil while an entry is applied: the database
 	// numbers in an entry were checked before it was proposed.
 	Databases func() int
+	// HasAllSlots, if set, reports whether this group serves every slot.
+	HasAllSlots func() bool
 
 	// Compact returns the limits of Redis' compact encodings, which only OBJECT ENCODING and the
 	// like look at: members may have different ones. nil: the defaults.

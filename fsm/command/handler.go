@@ -27,7 +27,7 @@ func Parsed[O any](parse func(a *Args) O, run func(c *Ctx, o O)) Handler {
 	return Handler{
 		check: func(a *Args) { parse(a) },
 		run: func(c *Ctx) {
-			c.request = Args{All: c.Args, Databases: c.Databases}
+			c.request = Args{All: c.Args, Databases: c.Databases, AnySlot: c.anySlot()}
 			o := parse(&c.request)
 			c.alsoLooks(c.request.steps)
 			if c.request.level > c.Level {
@@ -42,15 +42,20 @@ func Parsed[O any](parse func(a *Args) O, run func(c *Ctx, o O)) Handler {
 	}
 }
 
+// anySlot reports whether the command runs as one whose patterns may name keys in any slot.
+func (c *Ctx) anySlot() bool {
+	return c.Dict == nil && c.HasAllSlots != nil && c.Level >= slotmap.LevelThird
+}
+
 // Check returns the error that a request with the right number of arguments is answered with before
 // anything runs, "" if there is none. a is reusable scratch space.
 func (s *Spec) Check(args [][]byte, a *Args) (problem string) {
 	if s.Do.check == nil {
 		return ""
 	}
-	*a = Args{All: args, Databases: a.Databases}
+	*a = Args{All: args, Databases: a.Databases, AnySlot: a.AnySlot}
 	s.Do.check(a)
-	problem, *a = a.problem, Args{Databases: a.Databases}
+	problem, *a = a.problem, Args{Databases: a.Databases, AnySlot: a.AnySlot}
 	return problem
 }
 
@@ -70,6 +75,7 @@ func (s *Spec) Try(c *Ctx) bool {
 type Args struct {
 	All       [][]byte
 	Databases func() int // number of databases; nil: no limit
+	AnySlot   bool       // patterns may name keys in any slot: see Spec.ReadsAnySlot
 	problem   string
 	level     slotmap.Level // required by the options parsed so far
 	steps     int           // how many elements parsing counts as: see work.go

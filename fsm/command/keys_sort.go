@@ -16,6 +16,9 @@ import (
 // other such keys (GET). These keys are not among the request's arguments, so the pattern's hash
 // tag must place them in the slot of the sorted key. Redis Cluster has this rule since 7.4; earlier
 // versions refuse such patterns.
+//
+// On the standalone port a pattern may name keys in any slot (Spec.ReadsAnySlot), provided that one
+// group has all slots. No copy is made for such a SORT, so a long one keeps other clients waiting.
 
 func sortSpecs() []*Spec {
 	const (
@@ -45,6 +48,8 @@ func sortSpecs() []*Spec {
 const (
 	errSortSlotF = "ERR %s option of SORT denied in Cluster mode " +
 		"when keys formed by the pattern may be in different slots."
+	errSortMasters = "ERR the patterns of SORT may name keys of several masters: give them the " +
+		"hash tag of the sorted key"
 	errSortNumber  = "ERR One or more scores can't be converted into double"
 	errSortWeights = "ERR the values to sort by take more than 1 GiB"
 )
@@ -94,6 +99,7 @@ type sortOptions struct {
 	unsorted          bool // BY something that is the same for all elements
 	get               [][]byte
 	target            []byte // nil: the result is the reply
+	anySlot           bool   // a pattern may name keys in other slots than that of the sorted key
 }
 
 func parseSort(a *Args, stores bool) sortOptions {
@@ -113,12 +119,12 @@ func parseSort(a *Args, stores bool) sortOptions {
 		case EqualFold(name, "BY") && more >= 1:
 			o.by = rest[1]
 			if o.unsorted = bytes.IndexByte(o.by, '*') < 0; !o.unsorted {
-				checkSortSlot(a, "BY", o.by)
+				o.checkSlot(a, "BY", o.by)
 			}
 			rest = rest[1:]
 		case EqualFold(name, "GET") && more >= 1:
 			if o.get = append(o.get, rest[1]); string(rest[1]) != "#" {
-				checkSortSlot(a, "GET", rest[1])
+				o.checkSlot(a, "GET", rest[1])
 			}
 			rest = rest[1:]
 		default:
@@ -128,11 +134,20 @@ func parseSort(a *Args, stores bool) sortOptions {
 	return o
 }
 
-// checkSortSlot refuses a pattern of keys that may be in another slot than the key that is sorted.
-func checkSortSlot(a *Args, option string, pattern []byte) {
-	if slot, ok := patternSlot(pattern); !ok || slot != slotmap.KeySlot(a.All[1]) {
+// checkSlot notes or refuses a pattern of keys that may be in another slot than the sorted key.
+func (o *sortOptions) checkSlot(a *Args, option string, pattern []byte) {
+	if slot, ok := patternSlot(pattern); ok && slot == slotmap.KeySlot(a.All[1]) {
+		return
+	}
+	if o.anySlot = true; !a.AnySlot {
 		a.Failf(errSortSlotF, option)
 	}
+}
+
+// ReadsAnySlot reports whether the command has a pattern that may name keys in any slot. It can run
+// only as one whose keys are in several slots.
+func (s *Spec) ReadsAnySlot(args [][]byte) bool {
+	return s.KeyPattern != nil && parseSort(&Args{All: args, AnySlot: true}, true).anySlot
 }
 
 // patternSlot returns the slot of the keys that a pattern makes; false: there may be several.
@@ -146,6 +161,10 @@ func patternSlot(pattern []byte) (uint16, bool) {
 }
 
 func runSort(c *Ctx, o sortOptions) {
+	if o.anySlot && !c.HasAllSlots() {
+		c.W.Error(errSortMasters)
+		return
+	}
 	v := c.Read(c.Args[1])
 	switch v.(type) {
 	case nil, *keyspace.List, *keyspace.Set, *keyspace.ZSet:

@@ -191,6 +191,7 @@ func (s *Server) register(nc net.Conn, kind portKind) *Conn {
 	if kind.sentinel {
 		c.hub = s.sentinel.hub
 	}
+	c.reader.AnySlot = kind.standalone
 	if kind.tls != nil {
 		c.encrypt(kind.tls)
 	} else if s.loop.serves(nc) {
