@@ -66,8 +66,8 @@ type Machine struct {
 	past     bool         // see SetPast
 	undone   bool         // effects of the current entry were undone: see evaluate.go
 
-	ticketing ticketing // the applier's
-	receipts  ring
+	receiptReply resp.Writer // the applier's: see receiptWriter
+	receipts     ring
 
 	// An element changes under both its slot's lock and gateMu, and may be read under either. The
 	// arrays are separate because every command reads a gate, while epochs are rarely read.

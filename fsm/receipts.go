@@ -41,11 +41,10 @@ type Receipt struct {
 	Kind   ReceiptKind
 
 	// Ran is how many ops have run. If the request has more, the next one was refused.
-	Ran   int
-	Reply []byte // to those ops, or to the waiter that was served
-	// NoReply says that Reply and Places are left out, as a rule because they are too long.
-	NoReply bool
-	Places  []int // the offset in Reply, or NoPlace, of each Place in those ops
+	Ran int
+	// Reply answers those ops, or the waiter that was served. It lacks the frontend's replies.
+	Reply   []byte
+	NoReply bool // Reply is left out, as a rule because it is too long
 
 	// Of ReceiptWaits: the command by which the wait is renewed, and its time-out (0: none).
 	Args   [][]byte
@@ -56,42 +55,15 @@ type Receipt struct {
 
 // limit leaves out a reply that is too long for the ring.
 func (c *Receipt) limit() {
-	if c.NoReply || len(c.Reply) > MaxReceiptReplyBytes || len(c.Places) > MaxReceiptReplyBytes/4 {
-		c.NoReply, c.Reply, c.Places = true, nil, nil
+	if c.NoReply || len(c.Reply) > MaxReceiptReplyBytes {
+		c.NoReply, c.Reply = true, nil
 	}
-}
-
-// SetPlaces sets the places of the ops that have run, for a Reply that stands at an offset of the
-// client's writer. It reports whether the receipt fits the ops; one without a reply does not.
-func (c *Receipt) SetPlaces(ops []Op, base int) bool {
-	if c.NoReply || c.Ran > len(ops) {
-		return false
-	}
-	rest, ok := setPlaces(ops[:c.Ran], c.Places, base)
-	return ok && len(rest) == 0
-}
-
-func setPlaces(ops []Op, offsets []int, base int) (rest []int, ok bool) {
-	for i := range ops {
-		if p := ops[i].Place; p != nil {
-			if len(offsets) == 0 {
-				return nil, false
-			}
-			if p.At, offsets = offsets[0], offsets[1:]; p.At != NoPlace {
-				p.At += base
-			}
-		}
-		if offsets, ok = setPlaces(ops[i].Queue, offsets, base); !ok {
-			return nil, false
-		}
-	}
-	return offsets, true
 }
 
 // AppendTo appends the receipt's encoding; integers are unsigned varints unless said:
 //
 //	number, index, kind<<1 | no reply (1 byte), ops that ran
-//	with a reply:   length, reply, number of places, then each: offset+1
+//	with a reply:   length, reply
 //	ReceiptWaits:   time-out, arguments as in an entry
 //	ReceiptEnded:   ending(1 byte)
 func (c *Receipt) AppendTo(b []byte) []byte {
@@ -106,10 +78,6 @@ func (c *Receipt) AppendTo(b []byte) []byte {
 	e.number(uint64(c.Ran))
 	if !c.NoReply {
 		e.bytes(c.Reply)
-		e.number(uint64(len(c.Places)))
-		for _, at := range c.Places {
-			e.number(uint64(at + 1))
-		}
 	}
 	switch c.Kind {
 	case ReceiptWaits:
@@ -121,10 +89,10 @@ func (c *Receipt) AppendTo(b []byte) []byte {
 	return e.buf
 }
 
-// sizeBound returns a size that the encoding does not exceed, after limit.
+// sizeBound returns a size that the encoding does not exceed.
 func (c *Receipt) sizeBound() int {
-	const numbers, placeBytes = 7, 3
-	size := numbers*binary.MaxVarintLen64 + len(c.Reply) + placeBytes*len(c.Places)
+	const numbers = 6
+	size := numbers*binary.MaxVarintLen64 + len(c.Reply)
 	for _, a := range c.Args {
 		size += binary.MaxVarintLen32 + len(a)
 	}
@@ -132,7 +100,7 @@ func (c *Receipt) sizeBound() int {
 }
 
 // DecodeReceipt reads the receipt with which b begins, or returns ErrCorrupt. Its Reply and Args
-// alias b. Its places lie within the reply, and do not go backwards.
+// alias b.
 func DecodeReceipt(b []byte) (c Receipt, rest []byte, err error) {
 	d := decoder{rest: b}
 	c = d.receipt()
@@ -145,7 +113,6 @@ func (d *decoder) receipt() Receipt {
 	c.Kind, c.NoReply, c.Ran = ReceiptKind(head>>1), head&1 != 0, int(d.upTo(maxReceiptOps))
 	if !c.NoReply {
 		c.Reply = d.bytes()
-		c.Places = d.places(len(c.Reply))
 	}
 	switch c.Kind {
 	case ReceiptRan:
@@ -161,19 +128,6 @@ func (d *decoder) receipt() Receipt {
 		d.fail()
 	}
 	return c
-}
-
-// places reads the offsets of places in a reply of the given length.
-func (d *decoder) places(length int) (all []int) {
-	last := 0
-	for range d.count() {
-		at := int(d.upTo(uint64(length)+1)) - 1
-		if at != NoPlace && at < last {
-			d.fail()
-		}
-		all, last = append(all, at), max(last, at)
-	}
-	return all
 }
 
 // upTo reads a number that must not exceed most.
@@ -276,11 +230,4 @@ func (r *Resolution) add(encoded []byte, after uint64) {
 		return
 	}
 	r.Receipts = append(r.Receipts, c)
-}
-
-// ReceiptBytes returns how much memory the receipts take.
-func (m *Machine) ReceiptBytes() int {
-	m.receipts.mu.Lock()
-	defer m.receipts.mu.Unlock()
-	return m.receipts.bytes
 }

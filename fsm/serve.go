@@ -289,7 +289,6 @@ func (m *Machine) endWaits(how Ending, is func(w *waiter) bool) {
 func (m *Machine) TellClients() {
 	for _, e := range m.over {
 		if e.client != nil {
-			e.client.EndedAt = m.Applied()
 			e.client.End(e.how, e.reply)
 		}
 	}

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -15,8 +14,8 @@ import (
 //
 //  1. It carries a Ticket, which names it. Members skip the request if its entry has another term
 //     than the ticket. So once a later term has begun, it either has run or never will.
-//  2. All its ops are logged: the reads between its writes, and the places of the frontend's
-//     commands. If it has scripts, the replies of their evaluation are logged with the effects.
+//  2. All its ops are logged, the reads between its writes too. If it has scripts, the replies of
+//     their evaluation are logged with the effects.
 //  3. It stops at the first op that a gate refuses. Otherwise a later write of a pipeline would
 //     take effect before the refused one, which the proxy sends to the slot's new owner. It also
 //     stops at a write for which its entry has done too much work already.
@@ -54,7 +53,7 @@ type outcome struct {
 	now   int64   // the log time then
 }
 
-// receipt returns the receipt of a request whose replies are in w. It has no places yet.
+// receipt returns the receipt of a request whose replies are in w.
 func (o *outcome) receipt(number uint64, w *resp.Writer) Receipt {
 	c := Receipt{Number: number, Index: o.index, Ran: o.ran, NoReply: w.Overflowed()}
 	if !c.NoReply {
@@ -71,26 +70,7 @@ func (o *outcome) receipt(number uint64, w *resp.Writer) Receipt {
 
 // Receipt returns the receipt of a ticketed request that was answered. Its reply is a part of r.W,
 // and is left out only if that has overflowed.
-func (r *Request) Receipt() Receipt { return r.receiptOf(&r.outcome, r.W) }
-
-func (r *Request) receiptOf(o *outcome, w *resp.Writer) Receipt {
-	c := o.receipt(r.Ticket.Number, w)
-	for i := 0; i < c.Ran && !c.NoReply; i++ {
-		c.Places = r.Ops[i].appendPlaces(c.Places, o.from)
-	}
-	return c
-}
-
-// appendPlaces appends the offsets of the op's places, counted from an offset of the writer.
-func (op *Op) appendPlaces(all []int, from int) []int {
-	if op.Place != nil {
-		all = append(all, max(op.Place.At-from, NoPlace))
-	}
-	for i := range op.Queue {
-		all = op.Queue[i].appendPlaces(all, from)
-	}
-	return all
-}
+func (r *Request) Receipt() Receipt { return r.outcome.receipt(r.Ticket.Number, r.W) }
 
 func (e *Encoder) sender(s sender, flags byte) {
 	e.buf = binary.LittleEndian.AppendUint64(e.buf, s.tunnel)
@@ -123,7 +103,7 @@ func (e *Encoder) addTicketed(r *Request) {
 	e.number(r.Ticket.Term)
 	e.number(uint64(len(r.Ops)))
 	if r.effects != nil {
-		c := r.receiptOf(&outcome{ran: r.effects.ran}, r.effects.replies)
+		c := (&outcome{ran: r.effects.ran}).receipt(r.Ticket.Number, r.effects.replies)
 		c.limit()
 		e.buf = c.AppendTo(e.buf)
 		e.addEffects(r.effects)
@@ -166,25 +146,18 @@ func (d *decoder) takes(item byte) bool {
 	return true
 }
 
-// ticketing is the memory that the applier reuses for ticketed requests.
-type ticketing struct {
-	w       resp.Writer // for replies that only a receipt needs
-	places  []Place     // of a transaction without a client here
-	offsets []int       // of the places of the request so far
-}
-
-// keptReplyBytes is the largest buffer of ticketing.w that is kept for the next request.
+// keptReplyBytes is the largest buffer of Machine.receiptReply that is kept for the next request.
 const keptReplyBytes = 64 << 10
 
-// writer returns the empty writer for a receipt's reply.
-func (t *ticketing) writer(s sender) *resp.Writer {
-	buf := t.w.Bytes()[:0]
+// receiptWriter returns the empty writer for a reply that only a receipt needs.
+func (m *Machine) receiptWriter(s sender) *resp.Writer {
+	buf := m.receiptReply.Bytes()[:0]
 	if cap(buf) > keptReplyBytes {
 		buf = nil
 	}
-	t.w = s.writer()
-	t.w.Detach(buf)
-	return &t.w
+	m.receiptReply = s.writer()
+	m.receiptReply.Detach(buf)
+	return &m.receiptReply
 }
 
 // writer returns a writer that overflows when a reply is too long for a receipt.
@@ -202,16 +175,6 @@ type receiptBudget struct{}
 
 // Reserve implements resp.Budget.
 func (receiptBudget) Reserve(n int) bool { return n <= MaxReceiptReplyBytes }
-
-// lendPlaces gives places to the placeholders of a decoded transaction.
-func (t *ticketing) lendPlaces(op *Op) {
-	t.places = slices.Grow(t.places[:0], len(op.Queue))[:len(op.Queue)]
-	for i := range op.Queue {
-		if op.Queue[i].Spec == nil {
-			t.places[i].At, op.Queue[i].Place = NoPlace, &t.places[i]
-		}
-	}
-}
 
 // applyTicketed applies the ticketed request whose itemTicket was just read. r is nil if no client
 // of this member waits for the reply.
@@ -238,20 +201,18 @@ func (m *Machine) applyTicketed(r *Request) error {
 
 // applyOps runs the ops of a ticketed request until one is refused or waits, and keeps the receipt.
 func (m *Machine) applyOps(h *ticketHead, r *Request) error {
-	t := &m.ticketing
 	var w *resp.Writer
 	if r != nil {
 		w = r.W
 	} else {
-		w = t.writer(h.sender)
+		w = m.receiptWriter(h.sender)
 	}
 	o := outcome{index: m.status.begun.Load(), from: w.Len(), now: m.Now()}
-	t.offsets = t.offsets[:0]
 	left := h.ops
 	for left > 0 && o.left == nil {
 		left--
 		m.run.left = nil
-		ok, err := m.applyOp(r, &o, w)
+		ok, err := m.applyOp(r, o.ran, w)
 		if err != nil {
 			return err
 		}
@@ -261,53 +222,38 @@ func (m *Machine) applyOps(h *ticketHead, r *Request) error {
 		o.ran, o.left = o.ran+1, m.run.left
 	}
 	c := o.receipt(h.number, w)
-	c.Places = t.offsets
 	m.receipts.add(h.tunnel, &c)
 	if r != nil {
 		r.outcome = o
 	}
-	if cap(t.offsets) > keptArgs || cap(t.places) > keptArgs {
-		t.offsets, t.places = nil, nil
-	}
 	return m.skipOps(left)
 }
 
-// applyOp runs the next op of a ticketed request, unless it is refused (ok).
-func (m *Machine) applyOp(r *Request, o *outcome, w *resp.Writer) (ok bool, err error) {
-	t := &m.ticketing
+// applyOp runs the next op of a ticketed request, its i-th, unless it is refused (ok).
+func (m *Machine) applyOp(r *Request, i int, w *resp.Writer) (ok bool, err error) {
 	var asked *Op
 	if r != nil {
-		asked = &r.Ops[o.ran]
+		asked = &r.Ops[i]
 	}
 	if m.items.takes(itemPlaceholder) {
 		if asked != nil {
 			asked.SetPlace(w.Len())
 		}
-		t.offsets = append(t.offsets, w.Len()-o.from)
 		return true, nil
 	}
 	m.prefetchWrites()
 	op, reads, err := m.items.nextOfTicket()
-	if err != nil {
-		return false, err
-	}
-	if asked == nil {
-		t.lendPlaces(op)
-	}
 	switch {
-	case !reads && m.overLimit(op) == resp.ErrEntryLooked: // it can run in the next entry
-	case !reads:
-		ok, err = m.runWrite(op, w, r, asked)
-	case asked != nil:
-		op = asked
-		ok = m.runRead(op, w)
-	default:
-		ok = m.repeatRead(op, w)
+	case err != nil:
+		return false, err
+	case reads && asked != nil:
+		return m.runRead(asked, w), nil
+	case reads:
+		return m.repeatRead(op, w), nil
+	case m.overLimit(op) == resp.ErrEntryLooked: // it can run in the next entry
+		return false, nil
 	}
-	if ok {
-		t.offsets = op.appendPlaces(t.offsets, o.from)
-	}
-	return ok, err
+	return m.runWrite(op, w, r, asked)
 }
 
 // repeatRead runs a read whose client is on another member, and reports whether the gates let it.

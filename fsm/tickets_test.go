@@ -66,9 +66,6 @@ func showReceipts(all ...Receipt) string {
 		if c.NoReply {
 			line += "no reply"
 		}
-		if len(c.Places) > 0 {
-			line += fmt.Sprint(c.Places)
-		}
 		lines = append(lines, strings.TrimSpace(line))
 	}
 	return strings.Join(lines, "; ")
@@ -79,8 +76,8 @@ func (r *rig) shut(key string) {
 	r.apply(EncodeGates(r.header(), []GateChange{{From: slot, To: slot, Epoch: 2}}))
 }
 
-// A replica knows the whole reply: to reads and scripts too, in the client's protocol, and with the
-// places of the frontend's commands.
+// A replica knows the whole reply: to reads and scripts too, in the client's protocol, and
+// without the frontend's replies.
 func TestReplicaMakesTheReply(t *testing.T) {
 	r := newWaitRig(t)
 	for _, middle := range []Op{r.op("GET n"), r.script("GET n")} {
@@ -92,26 +89,14 @@ func TestReplicaMakesTheReply(t *testing.T) {
 		req := ticketed(5, ops...)
 		req.W.SetProto(3)
 		req.W.OK() // an earlier reply, which is no part of the receipt
-		want, client := "5: ran 7 :1 $1 1 *0 *2 _ *2 :2 _ [4 19 30 -1]", "$1 1"
+		want, client := "5: ran 7 :1 $1 1 *0 *2 _ *2 :2 _", "$1 1"
 		if req.Evaluates() {
-			want, client = "5: ran 7 :1 *1 $1 1 *0 *2 _ *2 :2 _ [4 23 34 -1]", "*1 $1 1"
+			want, client = "5: ran 7 :1 *1 $1 1 *0 *2 _ *2 :2 _", "*1 $1 1"
 		}
 		r.expect(r.forward(req), want)
 		r.expect(showReceipts(req.Receipt()), want)
 		client = "+OK :1 +PONG " + client + " *0 *2 +PONG _ *2 :2 +PONG _ "
 		r.expect(reply(req), client)
-
-		c := r.replica.Receipts(testTunnel, r.index-1).Receipts[0]
-		var w resp.Writer
-		w.OK()
-		for i := range ops {
-			ops[i].SetPlace(0)
-		}
-		if c.SetPlaces(ops[1:], 0) || !c.SetPlaces(ops, w.Len()) || c.Index != r.index {
-			t.Fatalf("the receipt of entry %d fits the wrong ops", c.Index)
-		}
-		w.Raw(c.Reply)
-		r.expect(answered(&w, ops...), client)
 	}
 }
 
@@ -242,9 +227,6 @@ func TestReceiptsOfWaits(t *testing.T) {
 	}
 
 	r.expect(r.forward(request(r.script("RPUSH list job"))), "1: ending 0 *2 $4 list $3 job")
-	if first.Waiting.EndedAt != r.index {
-		t.Errorf("the wait has ended at %d, want %d", first.Waiting.EndedAt, r.index)
-	}
 	r.expect(r.forward(ticketed(6, r.op("ZADD z 2 m"))), "6: ran 1 :1; 2: ending 0 *3 $1 z $1 m ,2")
 	r.now += 501
 	r.expect(r.forward(), fmt.Sprint("3: ending ", EndTimeout))
@@ -342,7 +324,7 @@ func checkLiveReceipts(t *rapid.T, batch []*Request, kept []Receipt) {
 // The ring grows with use and up to its bound. It says that it is complete only where it is.
 func TestRingIsBounded(t *testing.T) {
 	m := New(Options{})
-	if m.ReceiptBytes() != 0 || !m.Receipts(testTunnel, 0).Complete {
+	if m.receipts.bytes != 0 || !m.Receipts(testTunnel, 0).Complete {
 		t.Fatal("a new ring is not empty and complete")
 	}
 	const entries, each = 400, 3
@@ -353,7 +335,7 @@ func TestRingIsBounded(t *testing.T) {
 			m.receipts.add(testTunnel, &Receipt{Index: index, Reply: long[:index]})
 		}
 		m.receipts.add(testTunnel+1, &Receipt{Index: index, Reply: long[:len(long)>>(index%9)]})
-		if got := m.ReceiptBytes(); got > MaxRingBytes || index == 1 && got > len(long) {
+		if got := m.receipts.bytes; got > MaxRingBytes || index == 1 && got > len(long) {
 			t.Fatalf("entry %d: %d bytes", index, got)
 		}
 	}
@@ -401,7 +383,7 @@ func TestTicketsAllocateNothing(t *testing.T) {
 
 func FuzzReceipt(f *testing.F) {
 	for _, c := range []Receipt{
-		{Number: 1, Index: 300, Ran: 2, Reply: []byte("*2\r\n:1\r\n"), Places: []int{4, NoPlace, 8}},
+		{Number: 1, Index: 300, Ran: 2, Reply: []byte("*2\r\n:1\r\n")},
 		{Ran: 1, NoReply: true},
 		{Kind: ReceiptWaits, Ran: 1, Args: argv("BLPOP k 1"), Millis: 1000},
 		{Kind: ReceiptEnded, How: EndMoved},
@@ -413,9 +395,8 @@ func FuzzReceipt(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if len(c.Places)+len(c.Args) > len(b) ||
-			slices.ContainsFunc(c.Places, func(at int) bool { return at < NoPlace || at > len(c.Reply) }) {
-			t.Fatalf("out of bounds: %+v", c)
+		if cap(c.Args) > 2*len(b) {
+			t.Fatal("memory follows a claim")
 		}
 		encoded := c.AppendTo(nil)
 		again, rest, err := DecodeReceipt(encoded)

@@ -78,8 +78,6 @@ type Waiting struct {
 	Gone func() bool
 	// Again is set by the group: the command is submitted anew, after a change of leader.
 	Again bool
-	// EndedAt is the index of the entry that has ended the wait. It is set before End is called.
-	EndedAt uint64
 
 	template *resp.Writer // empty; it has the client's protocol version and output limit
 	number   int64        // Request.Client
