@@ -32,7 +32,8 @@ func TestWithACluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ports.Close()
-	flags := []string{"-server", server, "-dir", t.TempDir(), "-port", strconv.Itoa(ports.Port(0))}
+	flags := []string{"-server", server, "-dir", t.TempDir(), "-port", strconv.Itoa(ports.Port(0)),
+		"-standalone-offset", "3000"} // proc keeps those ports free
 	do := func(t *testing.T, words ...string) {
 		t.Helper()
 		if err := run(slices.Concat(words, flags)); err != nil {

@@ -21,6 +21,7 @@ type directives struct {
 	Arguments []string `json:"arguments"`
 	Password  bool     `json:"password"`
 	TLS       bool     `json:"tls"`
+	Offset    int      `json:"standalone_offset"`
 }
 
 func (s *settings) directivesFile() string {
@@ -31,6 +32,9 @@ func (s *settings) directivesFile() string {
 func (s *settings) loadDirectives(given bool) error {
 	text, err := os.ReadFile(s.directivesFile())
 	if errors.Is(err, os.ErrNotExist) {
+		if _, err := os.Stat(s.portsFile()); err == nil && !s.offsetGiven {
+			s.offset = 0
+		}
 		return nil
 	}
 	if err := errors.Join(err, json.Unmarshal(text, &s.before)); err != nil {
@@ -44,6 +48,9 @@ func (s *settings) loadDirectives(given bool) error {
 		return fmt.Errorf("the cluster of %s speaks TLS: give -tls and the certificates. "+
 			"To start it without, delete %s", s.dir, s.directivesFile())
 	}
+	if !s.offsetGiven {
+		s.offset = s.before.Offset
+	}
 	if !given {
 		s.extra = s.before.Arguments
 	}
@@ -53,7 +60,7 @@ func (s *settings) loadDirectives(given bool) error {
 // saveDirectives saves the directives once the nodes are running. It updates whether there is a
 // password only if this run has started a node.
 func (s *settings) saveDirectives(started bool) error {
-	now := directives{Arguments: s.extra, Password: s.before.Password, TLS: s.tls}
+	now := directives{Arguments: s.extra, Password: s.before.Password, TLS: s.tls, Offset: s.offset}
 	if started {
 		now.Password = s.password != ""
 	}

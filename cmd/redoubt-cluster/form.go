@@ -30,7 +30,8 @@ func up(ctx context.Context, s *settings) error {
 			ran++
 		}
 	}
-	if ran > 0 && !slices.Equal(s.extra, s.before.Arguments) {
+	if ran > 0 && (!slices.Equal(s.extra, s.before.Arguments) ||
+		s.offsetGiven && s.offset != s.before.Offset) {
 		fmt.Printf("%s ran already: the new directives take effect after `down` and `up`\n",
 			number(ran, "node"))
 	}
@@ -68,11 +69,12 @@ func up(ctx context.Context, s *settings) error {
 			"has users of its own. CONFIG SET requirepass on each node changes that.")
 	}
 	ask := s.access.redisCLI()
-	fmt.Printf("\nThe cluster is ok: %s, data in %s\n"+
-		"  connect   redis-cli %s-c -p %d\n"+
-		"  look      redis-cli %s--cluster check 127.0.0.1:%d\n"+
-		"  stop      %s\n",
-		portList(s.ports), s.dir, ask, s.port(0), ask, s.port(0), s.downCommand())
+	fmt.Printf("\nThe cluster is ok: %s, data in %s\n", portList(s.ports), s.dir)
+	s.printStandalone()
+	fmt.Printf("  connect     redis-cli %s-c -p %d\n"+
+		"  look        redis-cli %s--cluster check 127.0.0.1:%d\n"+
+		"  stop        %s\n",
+		ask, s.port(0), ask, s.port(0), s.downCommand())
 	return nil
 }
 

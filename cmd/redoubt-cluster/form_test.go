@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -94,6 +95,33 @@ func TestDirectivesAreRemembered(t *testing.T) {
 	if text, err := os.ReadFile(filepath.Join(dir, "directives-7000")); err != nil ||
 		strings.Contains(string(text), "secret") {
 		t.Errorf("the file says %s, %v", text, err)
+	}
+}
+
+// A new cluster gets standalone ports. One that an earlier release has formed does when it is asked
+// to, and from then on.
+func TestStandalonePortsAreRemembered(t *testing.T) {
+	t.Setenv("REDISCLI_AUTH", "")
+	port := func(dir string, args ...string) int {
+		t.Helper()
+		s, err := parse("up", append([]string{"-dir", dir}, args...))
+		if err == nil {
+			err = errors.Join(s.savePorts(), s.saveDirectives(true))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s.standalonePorts(1)["standalone-port"]
+	}
+	fresh, old := t.TempDir(), t.TempDir()
+	if err := os.WriteFile(filepath.Join(old, "ports-7000"), []byte("7000 7001"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	got := []int{
+		port(fresh), port(fresh), port(old), port(old), port(old, "-standalone-offset", "50"), port(old),
+	}
+	if want := []int{7101, 7101, 0, 0, 7051, 7051}; !slices.Equal(got, want) {
+		t.Errorf("the standalone ports are %v, not %v", got, want)
 	}
 }
 
@@ -189,7 +217,8 @@ func TestBadFlags(t *testing.T) {
 		{[]string{"down", "-nonsense"}, "flag provided but not defined"},
 		{[]string{"add", "-port", "19990", "-dir", t.TempDir()}, "redoubt-cluster up starts them"},
 		{[]string{"up", "-server", "/nonexistent/redoubt-server", "-port", "19990", "-dir",
-			t.TempDir()}, "starting /nonexistent"},
+			t.TempDir(), "-standalone-offset", "0"}, "starting /nonexistent"},
+		{[]string{"up", "-standalone-offset", "5"}, "from the number of nodes"},
 	} {
 		if err := run(c.args); err == nil || !strings.Contains(err.Error(), c.text) {
 			t.Errorf("%v: %v, wanted an error with %q", c.args, err, c.text)

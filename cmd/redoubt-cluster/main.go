@@ -28,13 +28,15 @@ import (
 
 // settings is the command line.
 type settings struct {
-	dir      string
-	server   string
-	base     int
-	masters  int
-	replicas int
-	sized    bool // -masters was given
-	wait     time.Duration
+	dir         string
+	server      string
+	base        int
+	masters     int
+	replicas    int
+	sized       bool // -masters was given
+	offset      int  // of the standalone ports: see standalone.go
+	offsetGiven bool
+	wait        time.Duration
 	access
 	extra   []string   // further arguments for each node that is started
 	before  directives // the directives that an earlier run saved
@@ -54,7 +56,7 @@ const usage = `Usage: redoubt-cluster COMMAND [flags]
 
   up              start the nodes that do not run, form the cluster if there is none, wait for it;
                   what stands behind "--" is for each redoubt-server that it starts, now and the
-                  next time: up -- --databases 16
+                  next time: up -- --maxmemory 1gb
   status          show the nodes
   down            stop the nodes; their data stay
 
@@ -183,6 +185,8 @@ func (s *settings) parseFlags(command string, args []string) error {
 	f.IntVar(&s.masters, "masters", 3, "number of masters of a new cluster")
 	f.IntVar(&s.replicas, "replicas", 1, "replicas of each new master")
 	f.DurationVar(&s.wait, "wait", time.Minute, "how long to wait for the cluster, or for progress")
+	f.IntVar(&s.offset, offsetFlag, defaultOffset, "a node's standalone port lies so far above its "+
+		"port, and its Sentinel port twice as far; 0: it has neither")
 	s.access.flags(f)
 	if command == "rebalance" {
 		f.StringVar(&s.weights, "weights", "", "NODE=WEIGHT,...; a master has 1, "+
@@ -203,7 +207,10 @@ func (s *settings) parseFlags(command string, args []string) error {
 			return err
 		}
 	}
-	f.Visit(func(given *flag.Flag) { s.sized = s.sized || given.Name == "masters" })
+	f.Visit(func(given *flag.Flag) {
+		s.sized = s.sized || given.Name == "masters"
+		s.offsetGiven = s.offsetGiven || given.Name == offsetFlag
+	})
 	s.extra = f.Args()
 	if len(s.extra) > 0 && !startsNodes(command) {
 		return fmt.Errorf("%s has no use for %q", command, s.extra[0])
@@ -217,6 +224,8 @@ func (s *settings) check(command string) error {
 		return fmt.Errorf("-tls needs -cert and -key: the nodes use them, too")
 	case s.masters < 1 || s.replicas < 0:
 		return fmt.Errorf("at least one master is needed")
+	case s.offset < 0 || s.offset >= 5000 || s.offset > 0 && s.offset < s.masters*(1+s.replicas):
+		return fmt.Errorf("-%s has to be 0, or from the number of nodes to 4999", offsetFlag)
 	case s.base < 1 || s.base+s.masters*(1+s.replicas)+10000 > 65535:
 		return fmt.Errorf("ports %d to %d and their bus ports (+10000) do not exist",
 			s.base, s.base+s.masters*(1+s.replicas)-1)

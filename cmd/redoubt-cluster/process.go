@@ -35,13 +35,17 @@ func start(s *settings, i int) (started bool, err error) {
 		return false, fmt.Errorf("port %d is in use, and not by the node of %s (%w): "+
 			"give -port for another first port", s.port(i), s.dir, err)
 	}
+	standalone, err := s.standaloneArgs(i)
+	if err != nil {
+		return false, err
+	}
 	args := []string{
 		"-", // read the password from standard input, which ps does not show
 		"--bind", "127.0.0.1", "--dir", s.dir,
 		"--cluster-enabled", "yes", "--cluster-config-file", fmt.Sprintf("node-%d.conf", s.port(i)),
 		"--logfile", s.file(i, ".log"), "--pidfile", s.file(i, ".pid"),
 	}
-	cmd := exec.Command(s.server, slices.Concat(args, s.portArgs(i), s.extra)...)
+	cmd := exec.Command(s.server, slices.Concat(args, s.portArgs(i), standalone, s.extra)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // outlives this program and its terminal
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr

@@ -106,7 +106,7 @@ func upAndDown(t *testing.T, bin, path string) {
 	work, port := t.TempDir(), row.numbers[0]
 	run := func(command string) string {
 		return outputIn(t, work, []string{"PATH=" + path}, filepath.Join(bin, "redoubt-cluster"),
-			command, "-port", strconv.Itoa(port))
+			command, "-port", strconv.Itoa(port), "-standalone-offset", strconv.Itoa(standalonePortOffset))
 	}
 	t.Cleanup(func() {
 		run("down")

@@ -28,7 +28,8 @@ func oneCommand(t *testing.T, server string) {
 	base := row.numbers[0]
 	data := filepath.Join(dir, "data")
 	try := func(command string) (string, error) {
-		args := []string{command, "-server", server, "-port", strconv.Itoa(base), "-dir", data}
+		args := []string{command, "-server", server, "-port", strconv.Itoa(base), "-dir", data,
+			"-standalone-offset", strconv.Itoa(standalonePortOffset)}
 		out, err := exec.Command(program, args...).CombinedOutput()
 		return string(out), err
 	}
@@ -60,6 +61,7 @@ func oneCommand(t *testing.T, server string) {
 
 	run("up", "Forming a cluster of 3 masters with 1 replica each",
 		"redis-cli -c -p "+strconv.Itoa(base), "redis-cli --cluster check",
+		"redis://"+local(base+standalonePortOffset), local(base+sentinelPortOffset),
 		fmt.Sprintf("down -port %d -dir %s", base, data))
 	cli(t, c, []string{"--cluster", "check", local(base + 5)},
 		agreed, covered, "1 additional replica(s)")
@@ -84,7 +86,9 @@ func oneCommand(t *testing.T, server string) {
 		t.Errorf("node 0 was %s and is %s", nodes, now)
 	}
 	kill(t, filepath.Join(data, "node-"+strconv.Itoa(base)+".pid"))
-	run("up", "The cluster is ok") // starts the one that died
+	plain := []string{"-p", strconv.Itoa(base + 1 + standalonePortOffset)}
+	cli(t, c, append(plain, "GET", "b"), "value of b") // it waits for the next master
+	run("up", "The cluster is ok")                     // starts the one that died
 	cli(t, c, on(0, "GET", "b"), "value of b")
 
 	replica := 0
@@ -116,7 +120,7 @@ func oneCommandWithPassword(t *testing.T, server string) {
 	run := func(password, command string, wanted ...string) {
 		t.Helper()
 		cmd := exec.Command(program, command, "-server", server, "-port", port, "-replicas", "0",
-			"-dir", filepath.Join(dir, "data"))
+			"-dir", filepath.Join(dir, "data"), "-standalone-offset", strconv.Itoa(standalonePortOffset))
 		cmd.Env = append(os.Environ(), "REDISCLI_AUTH="+password)
 		out, err := cmd.CombinedOutput()
 		if good := len(wanted) == 0 || wanted[0] != errorAnswer; (err == nil) != good {
@@ -130,7 +134,7 @@ func oneCommandWithPassword(t *testing.T, server string) {
 		cli(t, &Cluster{}, []string{"-p", port, "CLUSTER", "INFO"}), "NOAUTH")
 	run("secret", "up", "The cluster is ok") // of one that is up already
 	alone := []string{"up", "-server", server, "-port", strconv.Itoa(row.numbers[3]),
-		"-masters", "1", "-replicas", "0", "-dir", filepath.Join(dir, "alone")}
+		"-masters", "1", "-replicas", "0", "-dir", filepath.Join(dir, "alone"), "-standalone-offset", "0"}
 	start := func(directives ...string) {
 		t.Helper()
 		out, err := exec.Command(program, slices.Concat(alone, directives)...).CombinedOutput()

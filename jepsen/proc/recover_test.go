@@ -475,7 +475,7 @@ func recoverLocal(o operator) {
 	on := func(i int, words ...string) []string {
 		return append([]string{"-c", "--no-auth-warning", "-a", "secret"}, at(c, i, words...)...)
 	}
-	o.run(true, append(local("up"), "-masters", "4", "-replicas", "0"))
+	o.run(true, append(local("up"), "-masters", "4", "-replicas", "0", "-standalone-offset", "0"))
 	cli(t, c, on(3, "SET", "a", "value"), "OK") // slot 15495, of the last master
 	kill(t, filepath.Join(c.Dir, fmt.Sprintf("node-%d.pid", c.Port(0))))
 	o.run(false, recoverAt(c, 3, "-a", "wrong"), "it wants a password", "nothing has changed")
