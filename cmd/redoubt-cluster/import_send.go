@@ -104,6 +104,12 @@ func (a *access) slots(ctx context.Context, addr string) (
 	}
 	defer c.Close()
 	reply, err := c.Ask("CLUSTER", "SLOTS")
+	if err != nil && strings.Contains(err.Error(), "cluster support disabled") {
+		for slot := range owners { // a standalone port takes all keys
+			owners[slot] = addr
+		}
+		return owners, []string{addr}, nil
+	}
 	if err != nil {
 		return owners, nil, err
 	}

@@ -133,6 +133,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	if err := node.Probe(network, cfg); err != nil {
 		return err
 	}
+	warnOfDump(cfg, log)
 	storage, err := persistence.OpenDir(".", cfg.Cluster.ConfigFile, log)
 	if err != nil {
 		return fmt.Errorf("opening the data directory: %w", err)
@@ -157,7 +158,8 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	}
 	// Tools that start servers in containers wait for these words of redis-server.
 	log.Info("* Ready to accept connections", "version", config.Version,
-		"port", cfg.Network.Port, "tls-port", cfg.TLS.Port, "id", n.Self())
+		"port", cfg.Network.Port, "tls-port", cfg.TLS.Port,
+		"standalone-port", cfg.Standalone.Port, "id", n.Self())
 	notifySystemd(log, stateReady)
 	select {
 	case s := <-signals.started():
@@ -173,6 +175,18 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	n.Stop(ctx)
 	log.Info("stopped")
 	return err
+}
+
+// warnOfDump tells whoever has replaced a redis-server why its keys are not there. The current
+// directory is dir.
+func warnOfDump(cfg *config.Config, log *slog.Logger) {
+	dump, _ := cfg.Value("dbfilename")
+	_, noDump := os.Stat(dump)
+	_, noNode := os.Stat(cfg.Cluster.ConfigFile)
+	if noDump == nil && noNode != nil {
+		log.Warn("this new node does NOT load the RDB file in dir: redoubt-cluster import does",
+			"file", filepath.Join(cfg.Storage.Dir, dump))
+	}
 }
 
 // printVersionOrHelp handles --version and --help, and reports whether args were one of them.
@@ -196,16 +210,12 @@ const usage = `Usage: redoubt-server [/path/to/redis.conf] [--directive value ..
 The directives are those of redis.conf. Examples:
        redoubt-server --port 7000 --cluster-config-file node-7000.conf
        redoubt-server /etc/redoubt/redis.conf --loglevel verbose
+       redoubt-server --cluster-enabled no
        redoubt-server --version
 `
 
 // refuse returns an error for a configuration that this server cannot honour.
 func refuse(cfg *config.Config) error {
-	if v, ok := cfg.Value("cluster-enabled"); ok && v == "no" {
-		return errors.New("redoubt-server is always a cluster node: " +
-			"leave out cluster-enabled no. A node that is to serve alone gets all slots by " +
-			"redis-cli CLUSTER ADDSLOTSRANGE 0 16383")
-	}
 	if cfg.Network.Port == 0 && cfg.TLS.Port == 0 {
 		return errors.New("redoubt-server needs a client port: with port 0 set tls-port")
 	}

@@ -143,6 +143,7 @@ func (s *Server) startRemote() {
 	callScripts.handle(s, s.answerScripts)
 	callRunning.handle(s, s.answerRunning)
 	callActiveExpire.handle(s, s.answerActiveExpire)
+	callConfig.handle(s, s.answerConfig)
 	if s.proxy == nil {
 		return
 	}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -125,7 +126,35 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		return
 	}
 	s.logConfigSet(former, pairs)
+	if c.standalone {
+		s.spreadConfig(c.ctx, pairs)
+	}
 	w.OK()
+}
+
+const callConfig nodeCall[[][2]string, nothing] = "config.set"
+
+// spreadConfig sets those of the directives that concern keys on the other nodes too. A client of
+// a standalone port does not know which nodes are the masters, or will be.
+func (s *Server) spreadConfig(ctx context.Context, pairs [][2]string) {
+	cfg := s.cfg.Load()
+	pairs = slices.DeleteFunc(pairs, func(p [2]string) bool { return !cfg.ConcernsKeys(p[0]) })
+	if len(pairs) == 0 {
+		return
+	}
+	if missed := len(s.topology.Map().Nodes()) - 1 - len(callConfig.ask(ctx, s, pairs)); missed > 0 {
+		s.log.Warn("CONFIG SET has not reached all nodes: send it again when they are back",
+			"directive", pairs[0][0], "missed", missed)
+	}
+}
+
+func (s *Server) answerConfig(_ context.Context, pairs [][2]string) (nothing, error) {
+	former := s.cfg.Load()
+	err := s.cfg.Set(pairs, config.SetOptions{}, nil)
+	if err == nil {
+		s.logConfigSet(former, pairs)
+	}
+	return nothing{}, err
 }
 
 // setsPassword reads the name as Config.Set does. EqualFold would miss a dotted capital I.

@@ -35,6 +35,8 @@ const (
 	errNoCluster       = "ERR This instance has cluster support disabled"
 	errStandaloneLevel = "ERR the standalone port serves keys once all nodes of this cluster run " +
 		"Redoubt 0.3.0 or later; see cluster_level_waits_for in CLUSTER INFO on the cluster port"
+	errStandaloneNew = "ERR this node is in no cluster yet: form one through its cluster port, or " +
+		"start it with cluster-enabled no"
 	errStandaloneSwapDB    = "ERR SWAPDB is not supported"
 	errStandaloneReplicaOf = "ERR REPLICAOF is not supported: nodes become replicas by CLUSTER " +
 		"REPLICATE, on their cluster port"
@@ -54,12 +56,16 @@ func standaloneChecks() []check {
 
 // passForwarding refuses commands that use keys while some node may not know how to serve a proxy.
 func passForwarding(c *Conn, q *call) string {
-	if c.srv.topology.Map().Allows(slotmap.LevelThird) {
+	m := c.srv.topology.Map()
+	if m.Allows(slotmap.LevelThird) {
 		return ""
 	}
 	keyless := q.slot == fsm.NoSlot || q.spec.Flags.Has(command.PubSub)
 	if q.front == nil && q.stateless() || q.front != nil && q.front.prepare == nil && keyless {
 		return ""
+	}
+	if !m.Rises(slotmap.LevelThird) {
+		return errStandaloneNew
 	}
 	return errStandaloneLevel
 }

@@ -247,6 +247,9 @@ func TestStandaloneWaitsForLevel(t *testing.T) {
 	standaloneBubble(t, func(t *testing.T, f *fixture, _ *machineProxy) {
 		f.topology.show(newFakeTopology(t).Map())
 		c := f.dial()
+		c.want("-"+errStandaloneNew+"|", "GET a")
+		f.topology.change(t,
+			slotmap.AssignSlots(groupSelf, []slotmap.Range{{End: slotmap.SlotCount - 1}}))
 		for _, command := range []string{"GET a", "SET a 1", "WATCH a", "EVAL x 0", "DBSIZE"} {
 			c.want("-"+errStandaloneLevel+"|", command)
 		}

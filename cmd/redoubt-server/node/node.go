@@ -83,6 +83,10 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	if n, err = compose(p, table); err != nil {
 		return nil, err
 	}
+	if err := n.checkAlone(); err != nil {
+		n.shutdown()
+		return nil, err
+	}
 	greeted, err := n.startCluster()
 	if err != nil {
 		n.shutdown()
@@ -112,6 +116,12 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	n.Goroutines.Go(n.agent.OwnMarkLoop)
 	n.Goroutines.Go(n.saves.pointsLoop)
 	n.membership.Resume()
+	if cfg.Load().Standalone.Alone {
+		if err := n.serveAlone(); err != nil {
+			n.shutdown()
+			return nil, err
+		}
+	}
 	return n, nil
 }
 
@@ -203,7 +213,7 @@ func (n *Node) startCluster() (greeted bool, err error) {
 	n.admin.recovery.Handle(b)
 	n.admin.whole.Handle(b)
 	b.Handle(methodAwaitMap, n.serveAwaitMap)
-	if err := n.Ports.Open(n.Config.Load().Cluster.BusPort, b.Listen); err != nil {
+	if err := n.Ports.Open(busPort(n.Config.Load()), b.Listen); err != nil {
 		return false, fmt.Errorf("opening the cluster bus: %w", err)
 	}
 	n.Goroutines.Go(n.portsLoop)
@@ -271,6 +281,9 @@ func (n *Node) startFrontend(
 	}
 	n.peers.handle(s)
 	n.Goroutines.Go(n.slotsLoop)
+	if n.Config.Load().Standalone.Alone {
+		return nil // see serveAlone
+	}
 	return n.openClientPorts(mapKnown)
 }
 

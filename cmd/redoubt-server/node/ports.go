@@ -28,7 +28,7 @@ const maxPort = 65535
 // right, so that a start which cannot succeed is refused before it has made a data directory or an
 // identity.
 func Probe(network bus.Network, c *config.Config) error {
-	if port := c.Cluster.BusPort; port > maxPort {
+	if port := busPort(c); port > maxPort {
 		return fmt.Errorf("the cluster bus would have port %d, which does not exist: "+
 			"set cluster-port, or a port up to %d", port, maxPort-topology.BusPortOffset)
 	}
@@ -40,7 +40,7 @@ func Probe(network bus.Network, c *config.Config) error {
 		return err
 	}
 	try := func(addr string) error { return probe(network, addr) }
-	if err := ports.Open(c.Cluster.BusPort, try); err != nil {
+	if err := ports.Open(busPort(c), try); err != nil {
 		return fmt.Errorf("opening the cluster bus (port + 10000, unless cluster-port says where): %w",
 			err)
 	}
@@ -52,6 +52,14 @@ func Probe(network bus.Network, c *config.Config) error {
 		}
 	}
 	return nil
+}
+
+// busPort returns the port at which the bus listens; 0: none (alone.go).
+func busPort(c *config.Config) int {
+	if c.Standalone.Alone {
+		return 0
+	}
+	return c.Cluster.BusPort
 }
 
 func probe(network bus.Network, addr string) error {
@@ -80,11 +88,15 @@ func newPorts(
 // openClientPorts opens the ports that the frontend serves.
 func (n *Node) openClientPorts(ready <-chan struct{}) error {
 	c, s := n.Config.Load(), n.server
+	plain, tls := c.Network.Port, c.TLS.Port
+	if c.Standalone.Alone { // they are its standalone ports
+		plain, tls = 0, 0
+	}
 	for _, p := range []struct {
 		port  int
 		serve func(net.Listener) error
 	}{
-		{c.Network.Port, s.Serve}, {c.TLS.Port, s.ServeTLS},
+		{plain, s.Serve}, {tls, s.ServeTLS},
 		{c.Standalone.Port, s.ServeStandalone}, {c.Standalone.TLSPort, s.ServeStandaloneTLS},
 		{c.Standalone.SentinelPort, s.ServeSentinel},
 	} {

@@ -13,7 +13,7 @@ import (
 func otherDefault() map[string]string {
 	return map[string]string{
 		"databases":            "a cluster has one, unless more are asked for",
-		"cluster-enabled":      "a node is always a cluster",
+		"cluster-enabled":      "a new node waits to become part of a cluster",
 		"cluster-node-timeout": "Raft elects faster than Redis Cluster does",
 		"appendfsync":          "an acknowledged write is on disk",
 		"dir":                  "the test's own directory",

@@ -31,6 +31,7 @@ var meanings = map[string]string{
 	"cluster-inside-networks": "clients from these networks are told the nodes' own addresses; " +
 		"`!` before a network or an address excepts it",
 	"cluster-config-file":  "identity and last known map; names the data directory too",
+	"cluster-enabled":      "`no` makes the node [a single server](one-address.md#a-single-server)",
 	"cluster-node-timeout": "in milliseconds; see below",
 	"cluster-port": "bus port; 0 is `port` + 10000. Keep it below 32768, where Linux' outgoing " +
 		"ports begin",

@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -23,6 +24,10 @@ type Standalone struct {
 	SentinelPort  int           // 0: none
 	Timeout       time.Duration // how long a command waits for a master
 	MasterNames   []string      // under which the Sentinel port lists and announces the master
+
+	// Alone is cluster-enabled no: Port and TLSPort are port and tls-port, and there is neither a
+	// cluster port nor a bus port.
+	Alone bool
 }
 
 // Open reports whether the node has a standalone port.
@@ -52,12 +57,27 @@ func parseMasterNames(_ string, words []string) (string, error) {
 }
 
 func (c *Config) standalone() Standalone {
-	return Standalone{
+	s := Standalone{
 		Port: c.int("standalone-port"), TLSPort: c.int("standalone-tls-port"),
 		SentinelPort: c.int("sentinel-port"),
 		MasterNames:  c.words("sentinel-master-names"),
 		Timeout:      c.span("standalone-timeout", time.Millisecond),
 	}
+	if s.Alone = !c.bool("cluster-enabled"); s.Alone {
+		s.Port, s.TLSPort = c.int("port"), c.int("tls-port")
+	}
+	return s
+}
+
+// ConcernsKeys reports whether a directive, in any spelling, says how masters treat keys and
+// scripts, and not how a node treats its clients, files or peers.
+func (c *Config) ConcernsKeys(name string) bool {
+	i, ok := c.reg.find(strings.ToLower(name))
+	named := func(d directive) bool { return d.name == c.reg.list[i].name }
+	return ok && (slices.ContainsFunc(dataDirectives(), named) || slices.Contains([]string{
+		"maxmemory", "maxmemory-policy", "maxmemory-samples", "lfu-log-factor", "lfu-decay-time",
+		"busy-reply-threshold", "notify-keyspace-events",
+	}, c.reg.list[i].name))
 }
 
 // defaultDatabases gives a node with a standalone port its databases, unless their number is given.
@@ -71,6 +91,9 @@ func (c *Config) defaultDatabases() {
 func (c *Config) checkStandalone() error {
 	if c.Standalone.SentinelPort != 0 && !c.Standalone.Open() {
 		return errLoneSentinel
+	}
+	if c.Standalone.Alone && c.int("standalone-port")+c.int("standalone-tls-port") != 0 {
+		return errAloneStandalone
 	}
 	taken := map[int]string{
 		c.Cluster.BusPort: "the cluster bus", c.TLS.Port: "tls-port", c.Network.Port: "port",

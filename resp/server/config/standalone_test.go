@@ -27,6 +27,7 @@ func TestStandaloneDirectives(t *testing.T) {
 func TestStandaloneDatabases(t *testing.T) {
 	for options, want := range map[string]int{
 		"--port 7000":                          1,
+		"--cluster-enabled no":                 16,
 		"--standalone-port 7100":               16,
 		"--standalone-tls-port 7100":           16,
 		"--standalone-port 7100 --databases 1": 1,
@@ -53,6 +54,7 @@ func TestStandaloneRefusals(t *testing.T) {
 		"--standalone-port 16379":                     "standalone-port and the cluster bus",
 		"--tls-port 7000 --standalone-tls-port 7000":  "standalone-tls-port and tls-port",
 		"--standalone-port 7000 --sentinel-port 7000": "sentinel-port and standalone-port",
+		"--cluster-enabled no --standalone-port 7000": "port and tls-port are the standalone ports",
 		"--sentinel-port 26379":                       "sentinel-port needs",
 		"--sentinel-master-names a b,c":               "names of letters",
 		"--standalone-timeout 30":                     "between 100 and",

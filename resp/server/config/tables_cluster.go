@@ -90,14 +90,13 @@ const (
 
 func clusterDirectives() []directive {
 	const (
-		always   = "has no effect: a node is always a cluster, a lone one a cluster of one"
 		validity = "has no effect: only a replica that has every acknowledged write can be elected"
 		stay     = "has no effect: replicas stay where they were put"
 		bus      = "has no effect: the cluster bus is made of Raft groups and has no link buffers " +
 			"to limit"
 	)
 	return []directive{
-		boolean("cluster-enabled", "yes").with(immutable).says(always).unless("yes"),
+		boolean("cluster-enabled", "yes").with(immutable),
 		text("cluster-config-file", "nodes.conf").with(immutable),
 		integer("cluster-node-timeout", "1000", minNodeTimeoutMilli, maxNodeTimeoutMilli),
 		integer("cluster-port", "0", 0, maxPort).with(immutable),
