@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -426,8 +427,9 @@ func FuzzTickets(f *testing.F) {
 		entry, _ := evaluated(r.m, r.header(), requests)
 		f.Add(entry[headerBytes:])
 	}
+	r = newRigWith(f, table)
 	f.Fuzz(func(t *testing.T, body []byte) {
-		r := newRigWith(t, table)
+		defer r.m.forgetEntry()
 		h := Header{Kind: KindCommands, Level: slotmap.NewestLevel, Now: r.now}
 		err := r.m.Apply(2, 1, seal(append(appendHeader(nil, h), body...)), nil)
 		switch {
@@ -442,6 +444,21 @@ func FuzzTickets(f *testing.F) {
 			checkWaitersField(t, f.encode(), nil)
 		}
 	})
+}
+
+// forgetEntry takes a machine back to the state of a new rig, which is too slow to make for each
+// input.
+func (m *Machine) forgetEntry() {
+	for _, db := range m.keys.DBs() {
+		var keys [][]byte
+		db.Scan(0, db.Len(), func(key []byte, _ keyspace.Value, _ int64) { keys = append(keys, key) })
+		for _, key := range keys {
+			m.keys.Slot(slotmap.KeySlot(key)).In(db.Number()).Delete(key)
+		}
+	}
+	m.waiters, m.receipts = waiters{}, ring{}
+	m.waiters.init()
+	m.status.applied.Store(1)
 }
 
 // checkWaitersField expects that a snapshot's field of waiters is decoded without a loss.
