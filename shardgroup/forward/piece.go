@@ -125,7 +125,7 @@ func (p *piece) admit() bool {
 
 // refuse answers the first ops, as many as satisfy is, with an error. None has run.
 func (p *piece) refuse(text string, is func(fsm.Op) bool) {
-	ops, n := p.request.Ops, 0
+	s, ops, n := p.session, p.request.Ops, 0 // answer may recycle p
 	p.writer.Reset()
 	for ; n < len(ops) && is(ops[n]); n++ {
 		if isTransaction(&ops[n]) {
@@ -135,7 +135,7 @@ func (p *piece) refuse(text string, is func(fsm.Op) bool) {
 		}
 	}
 	p.answer(fsm.Receipt{Ran: n})
-	p.session.flushSoon()
+	s.flushSoon()
 }
 
 // prepareAndSubmit submits a piece whose first write may make a very large value. Other writers of
