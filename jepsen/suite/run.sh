@@ -48,11 +48,17 @@ fetch() { # Debian's source package has the suite
 # What two connections send at the same moment runs in the order in which it came in Redis, and in
 # either order here. So a client that does not wait for the reply to a command that may block, whose
 # name begins with b or x, or to an UNSUBSCRIBE, waits for 10 ms.
+#
+# On a standalone port invalidations come from the master a moment after the write's reply, and so
+# may also hit a value that is read just then. So there unit/tracking waits 50 ms before each command.
 pace() {
   local client=$dir/source/tests/support/redis.tcl
   local pause='if {$deferred \&\& [regexp -nocase {^[bx]|unsubscribe$} $method]} { after 10 }'
-  sed -i '/{ after 10 }$/d' "$client"
+  sed -i '/{ after [15]0 }$/d' "$client"
   sed -i "s/^        if {!.deferred} {$/        $pause\n&/" "$client"
+  if [ "$mode:$1" = standalone:unit/tracking ]; then
+    sed -i 's/^proc ::redis::__dispatch__ .*/&\n    if 1 { after 50 }/' "$client"
+  fi
 }
 
 expected() { sed -E '/^(#|$)/d; s/  # .*//' "${lists[@]}"; }
@@ -71,6 +77,7 @@ play() {
   rm -rf "${dir:?}/$name"; mkdir -p "$dir/$name"; : >"$dir/$name.cases"
   for unit in "${units[@]}"; do
     expected | sed -n "s|^skip $unit: ||p" >"$dir/skip"
+    pace "$unit"
     if [ "$own" ]; then play_own "$name" "$unit" "$@"; else play_unit "$name" "$unit" "$@"; fi
   done
 }
@@ -150,7 +157,6 @@ passed() {
 
 fetch
 ln -sf "$here/server.sh" "$dir/source/src/redis-server"
-pace
 units=("$@")
 [ ${#units[@]} -gt 0 ] || mapfile -t units < <(cd "$dir/source" && ./runtest --list-tests | grep '^unit/')
 play redis redis-server
