@@ -34,6 +34,13 @@ type Stream interface {
 
 var _ Stream = (*link)(nil)
 
+// QuickWriter is a connection of a Network that can write without waiting. Without that, TryWrite
+// leaves everything to FinishWrite.
+type QuickWriter interface {
+	// WriteSome returns how much of b it has written. It leaves errors to the next Write.
+	WriteSome(b []byte) int
+}
+
 // DialStream is Dial within a context.
 func (l *Layer) DialStream(ctx context.Context, serverID string) (Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -61,8 +68,8 @@ func (l *link) TryWrite(b []byte) (done bool) {
 	if l.seal != nil {
 		b = l.seal.out.record(b)
 	}
-	if c, ok := l.Conn.(interface{ writeSome([]byte) int }); ok {
-		b = b[c.writeSome(b):]
+	if c, ok := l.Conn.(QuickWriter); ok {
+		b = b[c.WriteSome(b):]
 	}
 	l.unsent = b
 	return len(b) == 0

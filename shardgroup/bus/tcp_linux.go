@@ -125,8 +125,8 @@ func (c *tcpConn) Write(b []byte) (written int, err error) {
 	return written, nil
 }
 
-// writeSome writes what the socket takes without waiting. It leaves errors to the next Write.
-func (c *tcpConn) writeSome(b []byte) int {
+// WriteSome implements QuickWriter.
+func (c *tcpConn) WriteSome(b []byte) int {
 	t := &c.out
 	t.mu.Lock()
 	defer t.mu.Unlock()

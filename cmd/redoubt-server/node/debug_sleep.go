@@ -96,6 +96,15 @@ func (c sleepingConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
+// WriteSome passes on a method that the bus looks for in a connection. It must not wait, so it
+// takes nothing while the node sleeps.
+func (c sleepingConn) WriteSome(b []byte) int {
+	if w, ok := c.Conn.(bus.QuickWriter); ok && c.s.over.Load() == nil {
+		return w.WriteSome(b)
+	}
+	return 0
+}
+
 // Unacknowledged passes on a method that the bus looks for in a connection.
 func (c sleepingConn) Unacknowledged() bool {
 	u, ok := c.Conn.(interface{ Unacknowledged() bool })
