@@ -2,6 +2,7 @@ package forward
 
 import (
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -19,44 +20,93 @@ const (
 	maxReaders = 32
 )
 
+// quickReads are the pieces of a batch that were read on the spot, and share a proof.
+type quickReads struct {
+	session *session
+	pieces  []*piece
+	ticket  uint64
+	size    int         // of their replies
+	ready   func()      // q.makeDue
+	next    *quickReads // in session.due
+}
+
+var quickBatches sync.Pool
+
+func (s *session) newQuickReads() *quickReads {
+	q, _ := quickBatches.Get().(*quickReads)
+	if q == nil {
+		q = &quickReads{}
+		q.ready = q.makeDue
+	}
+	q.session = s
+	q.ticket, _ = s.group.Ticket()
+	return q
+}
+
 // read runs the quick reads of a batch, and sends their outcomes after one proof. It leaves the
 // other pieces to goroutines, and all while the tunnel is full.
 func (s *session) read(all []*piece) {
-	ticket, _ := s.group.Ticket()
-	quick, now, size := all[:0], time.Now().UnixMilli(), 0
+	q, now, room := s.newQuickReads(), time.Now().UnixMilli(), s.room()
 	for _, p := range all {
-		if s.hasRoom(size) && p.peek(now) {
-			quick, size = append(quick, p), size+p.writer.Len()
+		if q.size < room && p.peek(now) {
+			q.pieces, q.size = append(q.pieces, p), q.size+p.writer.Len()
 		} else {
 			s.readSlowly(p)
 		}
 	}
-	if len(quick) == 0 {
-		return
-	}
-	s.unproved.Add(int64(size))
-	answer := func() {
-		proved := s.group.Proved(s.log.Term, ticket)
-		for _, p := range quick {
-			p.answerReads(proved)
-		}
-		s.unproved.Add(-int64(size))
+	s.unproved.Add(int64(q.size))
+	if len(q.pieces) == 0 || s.group.Proved(s.log.Term, q.ticket) {
+		q.answer()
 		s.flush()
-	}
-	if s.group.Proved(s.log.Term, ticket) {
-		answer()
 		return
 	}
-	s.group.RequestProof(s.log.Term, ticket, func() { go answer() })
+	s.group.RequestProof(s.log.Term, q.ticket, q.ready)
 }
 
-// hasRoom reports whether the replies that are not sent yet, and so many more bytes, leave room for
-// another.
-func (s *session) hasRoom(more int) bool {
-	if s.tunnel != nil {
-		more += s.tunnel.Queued()
+// makeDue is called under a lock of the group when the proof has come or failed. One round often
+// ends the wait of several batches: one goroutine answers them all, with one write.
+func (q *quickReads) makeDue() {
+	s := q.session
+	for {
+		before := s.due.Load()
+		if q.next = before; s.due.CompareAndSwap(before, q) {
+			if before == nil {
+				go s.answerDue()
+			}
+			return
+		}
 	}
-	return more+int(s.unproved.Load()) < tunnel.RoomBytes
+}
+
+func (s *session) answerDue() {
+	for q := s.due.Swap(nil); q != nil; {
+		next := q.next
+		q.answer()
+		q = next
+	}
+	s.flush()
+}
+
+// answer sends the outcomes. q must not be touched afterwards.
+func (q *quickReads) answer() {
+	s := q.session
+	proved := s.group.Proved(s.log.Term, q.ticket)
+	for _, p := range q.pieces {
+		p.answerReads(proved)
+	}
+	s.unproved.Add(-int64(q.size))
+	clear(q.pieces)
+	*q = quickReads{pieces: q.pieces[:0], ready: q.ready}
+	quickBatches.Put(q)
+}
+
+// room returns how many bytes of replies may be added to those that are not sent yet.
+func (s *session) room() int {
+	room := tunnel.RoomBytes - int(s.unproved.Load())
+	if s.tunnel != nil {
+		room -= s.tunnel.Queued()
+	}
+	return room
 }
 
 // readsOn reports whether the piece has a further read to run.
@@ -95,7 +145,7 @@ func (s *session) readSlowly(p *piece) {
 
 func (s *session) readLoop() {
 	for p := s.nextSlow(); p != nil; p = s.nextSlow() {
-		for !s.hasRoom(0) {
+		for s.room() <= 0 {
 			if !sleep(s.ctx, minRetryPause) {
 				return
 			}

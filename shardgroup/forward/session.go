@@ -32,6 +32,8 @@ type session struct {
 	running  sync.WaitGroup // calls, slow reads and long writes
 	unproved atomic.Int64   // bytes of replies that wait for a proof
 
+	due atomic.Pointer[quickReads] // a list of those whose wait for a proof is over
+
 	mu        sync.Mutex // guards what follows
 	waiters   map[uint64]*waiter
 	dismissed map[uint64]bool // has the pieces with scripts that are under way
@@ -180,6 +182,7 @@ type batch struct {
 	// Scratch memory of run.
 	requests []*fsm.Request
 	tell     []func(err error)
+	reads    []*piece
 }
 
 // item has one of its fields.
@@ -252,7 +255,6 @@ func (s *session) caller(name, rules []byte) command.Caller {
 // run runs a batch, and empties it. It waits for nothing but the locks of slots, and for those not
 // while a script runs.
 func (s *session) run(b *batch) {
-	var reads []*piece
 	serves := s.proxy.dep.Member() == s.group
 	if !serves {
 		s.cancel()
@@ -266,7 +268,7 @@ func (s *session) run(b *batch) {
 			b.add(it.withdrawn.withdraw())
 		case !p.admit():
 		case !p.request.Ops[0].IsWrite():
-			reads = append(reads, p)
+			b.reads = append(b.reads, p)
 		case has(&p.request.Ops[0], command.Builds):
 			s.spawn(p.prepareAndSubmit)
 		default:
@@ -276,13 +278,14 @@ func (s *session) run(b *batch) {
 	if len(b.requests) > 0 {
 		s.log.Submit(b.requests, b.tell)
 	}
-	if len(reads) > 0 {
-		s.read(reads)
+	if len(b.reads) > 0 {
+		s.read(b.reads)
 	}
 	clear(b.items)
 	clear(b.requests)
 	clear(b.tell)
-	*b = batch{items: b.items[:0], requests: b.requests[:0], tell: b.tell[:0]}
+	clear(b.reads)
+	*b = batch{items: b.items[:0], requests: b.requests[:0], tell: b.tell[:0], reads: b.reads[:0]}
 }
 
 func (b *batch) add(r *fsm.Request, tell func(err error)) {
