@@ -50,3 +50,24 @@ func TestLatencyOfRealServers(t *testing.T) {
 		t.Errorf("left behind: %v, %v", left, err)
 	}
 }
+
+// TestStandaloneOfRealServers measures both shapes of Redoubt over all their ports.
+func TestStandaloneOfRealServers(t *testing.T) {
+	dir := t.TempDir()
+	args := []string{"-what", "standalone", "-only", "set50,get50p16", "-rounds", "1", "-n", "0.001",
+		"-dir", dir, "-redoubt", buildServer(t, dir), "-redis", "none",
+		"--", "--cluster-node-timeout", "5000"}
+	var out bytes.Buffer
+	if err := run(t.Context(), args, &out, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]int{
+		"| SET 50 conn. |": 4, "| GET 50 conn., pipeline 16 |": 4, "| 0 |": 0,
+		"a master's standalone port / cluster port":  4,
+		"a replica's standalone port / cluster port": 2,
+	} {
+		if n := strings.Count(out.String(), text); n != want {
+			t.Errorf("%q is there %d times, not %d, in\n%s", text, n, want, &out)
+		}
+	}
+}
