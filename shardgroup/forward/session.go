@@ -32,6 +32,8 @@ type session struct {
 	running  sync.WaitGroup // calls, slow reads and long writes
 	unproved atomic.Int64   // bytes of replies that wait for a proof
 
+	findCaller func(name, rules []byte) command.Caller // s.caller, which would allocate at each use
+
 	due atomic.Pointer[quickReads] // a list of those whose wait for a proof is over
 
 	mu        sync.Mutex // guards what follows
@@ -78,6 +80,7 @@ func (p *Proxy) openSession(ctx context.Context, t *tunnel.Tunnel, l *link) (*se
 		waiters: map[uint64]*waiter{}, dismissed: map[uint64]bool{}, watches: map[uint64]watch{},
 		calls: map[uint64]context.CancelFunc{}, callers: map[[2]string]command.Caller{},
 	}
+	s.findCaller = s.caller
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	return s, nil
 }
