@@ -126,7 +126,8 @@ func (v *servers) startTwemproxy(path string) error {
 	return v.proxy.Start()
 }
 
-// compareWays runs each pattern over the ways in turn, and prints their ratios to the first.
+// compareWays runs each pattern over the ways in turn, and prints their ratios to the first. Writes
+// leave work, such as snapshots, to the next sample, so every other round has the reverse order.
 func (b *bench) compareWays(ctx context.Context, v *servers, ways []way) error {
 	keys := v.taggedKeys(b.scaled(usualKeys/keysPerTag, 10))
 	for _, w := range ways {
@@ -156,6 +157,7 @@ func (b *bench) compareWays(ctx context.Context, v *servers, ways []way) error {
 					round+1, p.title, w.name, thousands(got.rate), got.cpu, got.p99)
 			}
 		}
+		slices.Reverse(ways)
 	}
 	return cmp.Or(b.printTable(transposed(rate.table())), b.printTable(transposed(cpu.table())))
 }
