@@ -130,10 +130,10 @@ const (
 		"avoid. Use SCAN, or send it to the cluster port of each master"
 	ErrNoMaster = "NOTRUN no master was reached within standalone-timeout; this command did " +
 		"not run and may be sent again"
-	ErrNoOwner     = "NOTRUN no master owns the hash slot of this key; see CLUSTER ADDSLOTS"
-	ErrStopping    = "NOTRUN this node is stopping; this command did not run"
-	ErrDismissed   = "ERR the command was not run: this connection is being closed"
-	ErrNotForEntry = "ERR the request is too large for one entry of the log"
+	ErrNoOwner   = "NOTRUN no master owns the hash slot of this key; see CLUSTER ADDSLOTS"
+	ErrStopping  = "NOTRUN this node is stopping; this command did not run"
+	ErrDismissed = "ERR the command was not run: this connection is being closed"
+	ErrTooLarge  = "ERR this command, or one that was sent with it, is too large to be forwarded"
 )
 
 // IsRefusal reports whether an error is one of ours on which a client library may send a whole

@@ -46,7 +46,7 @@ func (s *Server) infoData(c *Conn) *info.Data {
 		Commands: s.history.CommandStats, Errors: s.history.ErrorStats(),
 		Percentiles: s.percentiles, HotWindow: s.history.Hot.LastWindow(),
 		Persistence: s.inspect.Persistence(), Role: c.role, Groups: s.inspect.Groups,
-		MetaLeader: s.topology.MetaLeader(), Standalone: c.standalone,
+		MetaLeader: s.topology.MetaLeader(), Standalone: c.standalone, Forwarding: s.proxyStats,
 	}
 	d.Channels.Plain, d.Channels.Patterns, d.Channels.Sharded = s.hub.Sizes()
 	s.tracked.addTo(d)

@@ -38,6 +38,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/certs"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/resp/server/info"
 	"github.com/redoubtdb/redoubt/resp/server/measure"
 	"github.com/redoubtdb/redoubt/resp/server/poll"
 	"github.com/redoubtdb/redoubt/resp/server/pubsub"
@@ -57,7 +58,6 @@ type Deps struct {
 	Config   *config.Live
 	Topology Topology
 	Shard    Shard
-	Proxy    Proxy // for standalone ports
 	Admin    Admin
 	Inspect  Inspector
 	Peers    Peers
@@ -65,6 +65,9 @@ type Deps struct {
 	Specs    []*command.Spec // the commands the state machine runs (families command and lua)
 	Scripts  scripts.Engine
 	Log      *slog.Logger
+
+	Proxy      Proxy                  // for standalone ports
+	ProxyStats func() info.Forwarding // may be nil
 
 	Databases  func() int  // how many databases clients may use
 	CrossSlots func() bool // whether the keys of a command may stand in several slots of one group
@@ -87,19 +90,20 @@ type Dialer func(ctx context.Context, addr string) (net.Conn, error)
 
 // Server is the frontend of one node.
 type Server struct {
-	cfg      *config.Live
-	topology Topology
-	shard    Shard
-	proxy    Proxy
-	loop     *loop // serves connections that need no goroutine
-	hangups  hangups
-	admin    Admin
-	inspect  Inspector
-	cluster  *cluster.Handler // of CLUSTER
-	log      *slog.Logger
-	stats    *Stats
-	history  measure.History
-	started  time.Time
+	cfg        *config.Live
+	topology   Topology
+	shard      Shard
+	proxy      Proxy
+	proxyStats func() info.Forwarding
+	loop       *loop // serves connections that need no goroutine
+	hangups    hangups
+	admin      Admin
+	inspect    Inspector
+	cluster    *cluster.Handler // of CLUSTER
+	log        *slog.Logger
+	stats      *Stats
+	history    measure.History
+	started    time.Time
 
 	table            *command.Table // every command, the frontend's too
 	fronts           map[*command.Spec]*front
@@ -169,7 +173,7 @@ func New(d Deps) (*Server, error) {
 	s := &Server{
 		cfg: d.Config, topology: d.Topology, shard: d.Shard, admin: d.Admin, inspect: d.Inspect,
 		log: d.Log, databases: d.Databases, crossSlots: d.CrossSlots, peers: d.Peers,
-		time: d.Time, proxy: d.Proxy,
+		time: d.Time, proxy: d.Proxy, proxyStats: d.ProxyStats,
 		events: d.Events, dialer: d.Dial, checks: checks(), stats: &Stats{}, started: time.Now(),
 		ended: make(chan struct{}), handshakes: processors.HalfLong(),
 		syncs: make(permits, maxSyncs), migrations: make(permits, 1), rewriting: make(permits, 1),

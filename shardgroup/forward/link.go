@@ -140,15 +140,19 @@ func (l *link) send(b *batch, kind byte, body []byte) {
 	}
 }
 
-// sendPiece sends a job's piece. Proxy.mu is held.
-func (s *pass) sendPiece(l *link, j *job) {
+// sendPiece sends a job's piece, and reports whether it fits into a message. Proxy.mu is held.
+func (s *pass) sendPiece(l *link, j *job) (fits bool) {
 	l.lastNumber++
 	s.buf = appendPiece(s.buf[:0], l.lastNumber, j.request, j.request.Ops[j.next:j.end])
+	if len(s.buf) > tunnel.MaxRequestBytes {
+		return false
+	}
 	j.link, j.number, j.bytes = l, l.lastNumber, len(s.buf)+pieceBytes
 	l.sent[j.number] = j
 	l.unanswered += j.bytes
 	s.forwarded.Add(1)
 	s.send(l, kindPiece)
+	return true
 }
 
 // release stops counting a job's piece, and lets held jobs go on when half of the room is free.
@@ -263,15 +267,15 @@ func (l *link) watch() {
 // sweep gives up the jobs whose time is over, and tells the leader of scripts whose clients were
 // dismissed. Reads, scripts and blocking commands that the leader has may take any time.
 func (l *link) sweep() (from leader, silent bool) {
-	s := l.proxy.beginPass()
+	p, now := l.proxy, time.Now()
 	var unknown, unsent []*job
-	late := func(j *job) bool { return s.now.Sub(j.since) >= s.dep.Timeout() }
-	s.mu.Lock()
+	dismissed := map[uint64]func() bool{}
+	late := func(j *job) bool { return now.Sub(j.since) >= p.dep.Timeout() }
+	p.mu.Lock()
 	for _, j := range l.sent {
 		switch {
-		case j.scripts && j.isDismissed():
-			s.buf = appendNumbers(s.buf[:0], j.number)
-			s.send(l, kindDismiss)
+		case j.scripts && j.request.Dismissed != nil && now.Sub(j.since) >= tickInterval:
+			dismissed[j.number] = j.request.Dismissed
 		case j.writes && !j.scripts && j.wait == nil && late(j):
 			l.remove(j)
 			unknown = append(unknown, j)
@@ -283,9 +287,15 @@ func (l *link) sweep() (from leader, silent bool) {
 		}
 		return late(j)
 	})
-	from, silent = l.leader, l.id != 0 && s.now.Sub(l.heard) > silenceTicks*tickInterval
-	s.mu.Unlock()
-	s.end()
+	from, silent = l.leader, l.id != 0 && now.Sub(l.heard) > silenceTicks*tickInterval
+	p.mu.Unlock()
+	for number, is := range dismissed {
+		if is() {
+			p.mu.Lock()
+			l.notify(kindDismiss, number)
+			p.mu.Unlock()
+		}
+	}
 	for _, j := range unknown {
 		j.giveUpUnknown()
 	}

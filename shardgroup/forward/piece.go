@@ -161,7 +161,7 @@ func (p *piece) told(err error) {
 	case errors.Is(err, shardgroup.ErrNoSpace):
 		p.refuse(resp.ErrDiskFull, func(op fsm.Op) bool { return op.IsWrite() })
 	case errors.Is(err, shardgroup.ErrTooLarge):
-		p.refuse(resp.ErrNotForEntry, all)
+		p.refuse(resp.ErrTooLarge, all)
 	case errors.Is(err, shardgroup.ErrNotRun):
 		p.lose()
 		p.answer(fsm.Receipt{})

@@ -44,9 +44,9 @@
 //
 // Proxy.mu guards all links and lists of jobs. Whoever takes a job out of them owns it, and touches
 // its request without the lock. No callback of a client, and nothing of a group, is called under
-// it but Gone and Dismissed. Outcomes may come under a group's locks, so they submit nothing: the
-// next piece is left to the goroutine of the stalled jobs. A waiter's lock comes before Proxy.mu,
-// and that before session.mu.
+// it. Outcomes may come under a group's locks, so they submit nothing: the next piece is left to
+// the goroutine of the stalled jobs. A waiter's lock comes before Proxy.mu, and that before
+// session.mu.
 package forward
 
 import (

@@ -40,14 +40,14 @@ func (s *pass) advance(j *job) {
 // forward gives a job's piece to the link of a group.
 func (s *pass) forward(j *job, group slotmap.GroupID) {
 	s.mu.Lock()
-	l := s.linkTo(group)
+	l, fits := s.linkTo(group), true
 	how, withdrawn := j.withdrawn()
 	switch {
 	case l == nil || withdrawn:
 	case len(l.held) > 0 || l.unanswered >= maxUnansweredBytes:
 		l.held = append(l.held, j)
 	default:
-		s.sendPiece(l, j)
+		fits = s.sendPiece(l, j)
 	}
 	s.mu.Unlock()
 	switch {
@@ -55,6 +55,8 @@ func (s *pass) forward(j *job, group slotmap.GroupID) {
 		j.endWait(how, nil)
 	case l == nil:
 		s.stall(j)
+	case !fits:
+		j.giveUp(resp.ErrTooLarge)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/redoubtdb/redoubt/jepsen/sim"
+	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 )
 
 // Ops of all kinds get the same replies at a master, which forwards to itself, and at a replica.
@@ -36,5 +37,84 @@ func TestForwardedOps(t *testing.T) {
 				t.Errorf("BLPOP at host %d: %s", host, got)
 			}
 		}
+	})
+}
+
+// The frontend of the client hears of what a forwarded script has done: it sends the messages, in
+// order with the client's own, and shows and counts the calls.
+func TestForwardedScriptsAreHeard(t *testing.T) {
+	oneGroup(t, func(t *testing.T, c *sim.Cluster) {
+		p, subscriber, monitor := connect(t, c, 1), connect(t, c, 2), connect(t, c, 1)
+		subscriber.must("SUBSCRIBE", "ch")
+		p.must("MULTI")
+		p.must("EVAL", "redis.call('PUBLISH','ch','1')", "0")
+		p.must("PUBLISH", "ch", "2")
+		p.must("EVAL", "redis.call('PUBLISH','ch','3')", "0")
+		p.must("EXEC")
+		p.must("PUBLISH", "ch", "4")
+		for _, text := range []string{"1", "2", "3", "4"} {
+			subscriber.hears("[message ch " + text + "]")
+		}
+		monitor.must("MONITOR")
+		p.must("EVAL", "return redis.call('SETNX','k','v')", "0")
+		if seen := monitor.next() + monitor.next(); !strings.Contains(seen, `lua] "SETNX" "k" "v"`) {
+			t.Errorf("MONITOR shows %s", seen)
+		}
+		if stats := p.must("INFO", "commandstats"); !strings.Contains(stats, "setnx:calls=1,") {
+			t.Errorf("the call is not counted: %s", stats)
+		}
+	})
+}
+
+// The master's memory decides, and an op that is refused for it stops no other.
+func TestForwardedWritesMeetMaxmemory(t *testing.T) {
+	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
+		key, p := keyAt(c, 0, "k"), connect(t, c, 5)
+		p.gets("OK", "SET", key, strings.Repeat("x", 5<<20))
+		simtest.Do(t, c, 0, "CONFIG", "SET", "maxmemory", "4mb")
+		simtest.Await(t, "OOM", func() bool { return c.Call(0, "APPEND", key, "").Err != nil })
+		replies := p.Pipeline([]string{"APPEND", key, "x"}, []string{"STRLEN", key},
+			[]string{"DEL", key}, []string{"SET", key, "v"})
+		for i, want := range []string{"-OOM", "5242880", "1", "OK"} {
+			if got := show(replies[i]); !strings.HasPrefix(got, want) {
+				t.Errorf("reply %d is %s, want %s", i, got, want)
+			}
+		}
+	})
+}
+
+// A reply beyond the client's output limit closes that client, and no tunnel.
+func TestOutputLimitHoldsAtTheMaster(t *testing.T) {
+	oneGroup(t, func(t *testing.T, c *sim.Cluster) {
+		p := connect(t, c, 1)
+		p.must("SADD", "set", strings.Repeat("x", 1000))
+		p.must("CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0")
+		if r := p.Do("SRANDMEMBER", "set", "-1000000"); r.Err == nil {
+			t.Error("the client has got a gigabyte")
+		}
+		connect(t, c, 1).gets("1", "SCARD", "set")
+		if n := forwarded(c, 1, "repeated"); n != 0 {
+			t.Errorf("%d pieces were repeated", n)
+		}
+	})
+}
+
+// Only an op whose keys have several masters is refused, not its pipeline.
+func TestKeysOfSeveralMasters(t *testing.T) {
+	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
+		a, b, p := keyAt(c, 0, "a"), keyAt(c, 1, "b"), connect(t, c, 5)
+		replies := p.Pipeline([]string{"MSET", a, "1", keyAt(c, 0, "c"), "1"},
+			[]string{"MSET", a, "2", b, "2"}, []string{"SET", b, "3"}, []string{"GET", a})
+		for i, want := range []string{"OK", "hash tag", "OK", "1"} {
+			if got := show(replies[i]); !strings.Contains(got, want) {
+				t.Errorf("reply %d is %s, want %s", i, got, want)
+			}
+		}
+		p.gets("1", "EVAL", "return 1", "0")
+		p.refused("all masters", "FLUSHALL")
+		p.must("WATCH", a)
+		p.must("MULTI")
+		p.must("GET", b)
+		p.refused("hash tag", "EXEC")
 	})
 }

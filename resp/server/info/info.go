@@ -62,6 +62,26 @@ type Data struct {
 	Groups      func() []cluster.GroupStatus // the Raft groups of which this node is a member
 	MetaLeader  slotmap.NodeID               // "" unknown
 	Links       func() int                   // connections of the cluster bus
+	Forwarding  func() Forwarding            // nil: the node has no proxy
+}
+
+// Forwarding is forward.Stats.
+type Forwarding struct {
+	Tunnels, Sessions                            int
+	Forwarded, Resolved, Repeated, Indeterminate uint64
+}
+
+func writeForwarding(d *Data, b *text) {
+	var f Forwarding
+	if d.Forwarding != nil {
+		f = d.Forwarding()
+	}
+	b.put("forward_tunnels_out", f.Tunnels)
+	b.put("forward_tunnels_in", f.Sessions)
+	b.put("forward_sent", f.Forwarded)
+	b.put("forward_resolved", f.Resolved)
+	b.put("forward_repeated", f.Repeated)
+	b.put("forward_indeterminate", f.Indeterminate)
 }
 
 // HotWindow is the window of time that HOTKEYS GET shows while hotkeys-top-k is above 0.
@@ -192,7 +212,8 @@ type section struct {
 	write func(d *Data, b *text)
 }
 
-// sections returns all sections in the order in which INFO prints them. Raft is ours.
+// sections returns all sections in the order in which INFO prints them. Raft and Forwarding are
+// ours.
 func sections() []section {
 	return []section{
 		{name: "server", title: "Server", write: writeServer},
@@ -210,6 +231,7 @@ func sections() []section {
 			write: func(d *Data, b *text) { b.flag("cluster_enabled", !d.Standalone) }},
 		{name: "keyspace", title: "Keyspace", write: writeKeyspace},
 		{name: "raft", title: "Raft", write: writeRaft},
+		{name: "forwarding", title: "Forwarding", extra: true, write: writeForwarding},
 		{name: "hotkeys", title: "Hotkeys", extra: true, write: writeHotKeys},
 	}
 }

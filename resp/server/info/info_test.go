@@ -50,7 +50,7 @@ func TestSections(t *testing.T) {
 		"Modules", "Errorstats", "Cluster", "Keyspace", "Raft"}
 	all := []string{"Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "CPU",
 		"Modules", "Commandstats", "Errorstats", "Latencystats", "Cluster", "Keyspace", "Raft",
-		"Hotkeys"}
+		"Forwarding", "Hotkeys"}
 	for _, c := range []struct {
 		args string
 		want []string
