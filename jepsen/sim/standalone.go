@@ -33,11 +33,7 @@ func (c *Cluster) OpenStandalone(i int, timeout time.Duration) (*client.Conn, er
 // Tunnels returns the connections over which one host forwards commands to another.
 func (c *Cluster) Tunnels(proxy, leader int) []memnet.Conn {
 	return c.Net.Dialed(c.Name(proxy), c.Name(leader), func(first []byte) bool {
-		switch ch, ok := bus.ChannelOf(first); ch.Kind {
-		case bus.KindMeta, bus.KindGroup, bus.KindWitness, bus.KindRPC:
-			return false
-		default:
-			return ok
-		}
+		ch, ok := bus.ChannelOf(first)
+		return ok && ch.Kind == bus.KindTunnel
 	})
 }
