@@ -94,7 +94,7 @@ func kindOf(s gen.Step, v reply.Value) string {
 
 func (c *client) answers(t *testing.T, w *wire, request []byte, pipeline []gen.Step) []reply.Value {
 	t.Helper()
-	if err := w.send(c.g, request); err != nil {
+	if err := w.send(c.g, c.servers.spread(request)); err != nil {
 		t.Fatal(err)
 	}
 	values, err := w.replies(len(pipeline))

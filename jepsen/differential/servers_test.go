@@ -20,15 +20,16 @@ type servers struct {
 	redis, ours string // addresses
 	seed        uint64
 	called      map[string]bool // commands that redis-server has run: see noteCalls
+	standalone  bool            // ours is a replica's standalone port
 }
 
-// startServers starts ours beside a real one, with the directives that make them alike, and stops
-// both when the test ends.
-func startServers(t *testing.T, real *redis.Server, directives ...string) *servers {
+// newNodes prepares ours, with the directives that make them like a real one. They are stopped when
+// the test ends.
+func newNodes(t *testing.T, n int, directives ...string) *proc.Cluster {
 	t.Helper()
 	binary := tier.Server(t, proc.Build)
 	directives = append(directives, "--slowlog-log-slower-than", "-1", "--save", "")
-	ours, err := proc.New(binary, t.TempDir(), 1, directives...)
+	ours, err := proc.New(binary, t.TempDir(), n, directives...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,6 +39,13 @@ func startServers(t *testing.T, real *redis.Server, directives ...string) *serve
 		}
 		ours.Close()
 	})
+	return ours
+}
+
+// startServers starts one of ours beside a real one.
+func startServers(t *testing.T, real *redis.Server, directives ...string) *servers {
+	t.Helper()
+	ours := newNodes(t, 1, directives...)
 	if err := ours.Start(0); err != nil {
 		t.Fatal(err)
 	}

@@ -218,6 +218,7 @@ func (c *client) tryState(t *testing.T, database string) (difference string) {
 	}
 	var reads []gen.Step
 	for _, key := range slices.Sorted(slices.Values(c.answer.Strings())) {
+		key = strings.ReplaceAll(key, noTag, gen.KeyTag) // as ReadBack knows it
 		reads = append(reads, step("TYPE", key), step("OBJECT", "ENCODING", key),
 			gen.Step{Args: []string{"PEXPIRETIME", key}, Compare: reply.Near(gen.TTLSlackMs)})
 		for _, kind := range gen.Kinds() {

@@ -17,7 +17,9 @@ const (
 
 // compareTransactions lets two clients take turns, each with its own MULTI, WATCH and EXEC
 // over the same keys.
-func compareTransactions(t *testing.T, s *servers) {
+func compareTransactions(t *testing.T, s *servers) { playTransactions(t, s, transactionSteps) }
+
+func playTransactions(t *testing.T, s *servers, steps int) {
 	for _, proto := range []int{2, 3} {
 		t.Run(fmt.Sprintf("resp%d", proto), func(t *testing.T) {
 			seed := s.seed*1000 + 100 + uint64(proto)
@@ -25,7 +27,7 @@ func compareTransactions(t *testing.T, s *servers) {
 			clients := []*client{s.client(t, g, log, "A", proto), s.client(t, g, log, "B", proto)}
 			observer := s.client(t, g, &history{}, "observer", proto)
 			clients[0].say(t, gen.Step{Args: []string{"FLUSHALL"}})
-			for len(log.lines) < tier.Scaled(transactionSteps) {
+			for len(log.lines) < tier.Scaled(steps) {
 				clients[g.IntN(len(clients))].turn(t, all)
 			}
 			for _, c := range clients {
@@ -54,7 +56,11 @@ func (c *client) turn(t *testing.T, all gen.Family) {
 	default:
 		var pipeline []gen.Step
 		for range 1 + g.IntN(widestTurn) {
-			pipeline = append(pipeline, transactionStep(g, all))
+			s := transactionStep(g, all)
+			if c.servers.standalone && s.Args[0] == "WAIT" { // only ours has a replica to count
+				s = step("PING")
+			}
+			pipeline = append(pipeline, s)
 		}
 		c.say(t, pipeline...)
 	}
