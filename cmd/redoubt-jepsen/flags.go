@@ -85,6 +85,8 @@ func systemFlags(s *runner.Settings, f *flag.FlagSet) {
 		"have slots go from master to master all the time, with their keys; only with Redoubt")
 	f.BoolVar(&s.Replicas, "replicas", true,
 		"have clients read from replicas, too; only with Redoubt, which promises no old values")
+	f.BoolVar(&s.Standalone, "standalone", false,
+		"have every other client use the standalone ports, which must hide the cluster")
 	f.StringVar(&s.Next, "next", "",
 		"path of the redoubt-server that nodes run after the fault upgrade (default: the same)")
 	f.BoolVar(&s.Plant, "plant", false,

@@ -190,6 +190,8 @@ type Op struct {
 	Err     string         `json:"error,omitempty"`
 
 	AnyClock bool `json:"anyClock,omitempty"` // clocks jump in this run: values may end at any time
+	// Standalone says that it was sent to a standalone port, whose node may have forwarded it.
+	Standalone bool `json:"standalone,omitempty"`
 }
 
 func (o Op) String() string {

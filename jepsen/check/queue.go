@@ -13,6 +13,10 @@ import (
 // The store needs a moment to notice, and to commit the end of the wait.
 const goneLimit = 2 * time.Second
 
+// tunnelLimit is how long a master may take to notice that a node which forwards to it has gone. It
+// exceeds the node time-outs of all runs.
+const tunnelLimit = 4 * time.Second
+
 // Queues judges queues: each value that was put in comes out at most once, in order, and is either
 // taken or left in the end.
 //
@@ -190,20 +194,32 @@ func (q *queue) mayHaveTaken(i *item) []*Op {
 // So goneLimit counts from when the queue is known to be served again. A server that has answered
 // INDETERMINATE was not paused. EOF and a reset count as the server's end: the simulated network
 // breaks connections with another error.
+//
+// A forwarded pop waits at the master, which lives on when the client's node ends. And others may
+// serve the queue while that node is paused.
 func (q *queue) lastTake(pop *Op) time.Duration {
-	if strings.Contains(pop.Err, "EOF") || strings.Contains(pop.Err, "reset") {
+	switch gaveUp := strings.Contains(pop.Err, "i/o timeout"); {
+	case pop.Standalone && gaveUp:
+		return q.last.Ended
+	case pop.Standalone:
+		return q.servedAfter(pop) + tunnelLimit + goneLimit
+	case strings.Contains(pop.Err, "EOF") || strings.Contains(pop.Err, "reset"):
 		return pop.Ended
+	case gaveUp:
+		return q.servedAfter(pop) + goneLimit
 	}
-	if !strings.Contains(pop.Err, "i/o timeout") {
-		return pop.Ended + goneLimit
-	}
+	return pop.Ended + goneLimit
+}
+
+// servedAfter returns when the queue is first known to be served after the end of a pop.
+func (q *queue) servedAfter(pop *Op) time.Duration {
 	served := q.last.Ended
 	for _, op := range q.done {
 		if op.Began > pop.Ended {
 			served = min(served, op.Ended)
 		}
 	}
-	return served + goneLimit
+	return served
 }
 
 // order finds a value that was taken, or is left, before one that had certainly been put in

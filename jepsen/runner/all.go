@@ -39,16 +39,17 @@ func shortParts(note io.Writer) (parts []part) {
 		}
 		faults = append(faults, f)
 	}
-	parts = append(parts, part{"nothing is lost, whatever happens to the nodes: " +
-		strings.Join(faults, ", "), []string{"test", "-faults", strings.Join(faults, ",")}})
+	parts = append(parts, part{"nothing is lost on either port, whatever happens to the nodes: " +
+		strings.Join(faults, ", "), []string{"test", "-faults", strings.Join(faults, ","),
+		"-standalone", "-clients", "6"}})
 	if proc.TryNetwork() == nil { // a Redis Cluster needs one
 		parts = append(parts,
 			part{"Redis Cluster loses writes, Redoubt does not", []string{"demo"}})
 	}
 	return append(parts, part{"planted mistakes are noticed", []string{"mutants", "-mutant",
 		"answers-unsealed,counted-without-answer,early-expiry,finish-without-seed," +
-			"forgetful-migration,messages-out-of-order,pipelines-sent-again,same-cluster-id," +
-			"split-transactions,unwatched"}})
+			"forgetful-migration,messages-out-of-order,pipelines-sent-again," +
+			"repeated-without-asking,same-cluster-id,split-transactions,unwatched"}})
 }
 
 // demoAttempts is how often a Redis Cluster may lose nothing, before something is wrong with the
@@ -141,7 +142,7 @@ const (
 
 // partByChance makes a run of some workloads, and of some of the faults that are possible here.
 // About half of these happen together with another one. Now and then the cluster has another shape,
-// or reads in another way.
+// reads in another way, or has standalone ports.
 func partByChance(r *rand.Rand, possible []string) part {
 	oneOf := func(words ...string) string { return words[r.IntN(len(words))] }
 	anyFault := func() string {
@@ -161,9 +162,10 @@ func partByChance(r *rand.Rand, possible []string) part {
 	}
 	workloads := workload.Names()
 	r.Shuffle(len(workloads), reflect.Swapper(workloads))
-	flags := fmt.Sprintf("-faults %s -workload %s -seed %d%s%s", strings.Join(faults, ","),
+	flags := fmt.Sprintf("-faults %s -workload %s -seed %d%s%s%s", strings.Join(faults, ","),
 		strings.Join(workloads[:workloadsByChance], ","), r.IntN(1_000_000)+1,
 		oneOf("", "", "", " -members 3", " -masters 4"),
+		oneOf("", "", " -standalone"),
 		oneOf("", "", "", " -- --read-consistency lease"))
 	return part{flags, strings.Fields("test " + flags)}
 }

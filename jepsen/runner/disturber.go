@@ -64,6 +64,7 @@ func (d *disturber) start(s *Settings, dir string) error {
 	if err != nil {
 		return err
 	}
+	d.cluster.Standalone = s.Standalone
 	if s.need(disks) {
 		for i := range d.cluster.Len() {
 			disk, err := d.cluster.NewDisk(i, dir, diskMiB)

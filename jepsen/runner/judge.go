@@ -103,7 +103,7 @@ func singleReads(name string, ops []check.Op, took time.Duration) (all, byReplic
 	for _, o := range ops {
 		s := o.Steps[0]
 		if len(o.Steps) > 1 || s.Writes() || s.Do == check.Hear || o.Outcome != client.Done ||
-			o.Began >= took {
+			o.Began >= took || o.Standalone {
 			continue
 		}
 		if all++; s.ByReplica {

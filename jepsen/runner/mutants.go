@@ -127,6 +127,7 @@ func (s *Settings) adjust(flags []string) error {
 	f.IntVar(&s.Rate, "rate", s.Rate, "")
 	f.IntVar(&s.Seconds, "seconds", s.Seconds, "")
 	f.BoolVar(&s.Move, "move", s.Move, "")
+	f.BoolVar(&s.Standalone, "standalone", s.Standalone, "")
 	return f.Parse(flags)
 }
 

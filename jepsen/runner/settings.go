@@ -21,28 +21,29 @@ import (
 
 // Settings say what the commands test, demo and mutants play. They are used after Prepare.
 type Settings struct {
-	Command   string
-	System    report.System
-	Addr      string // of a cluster that exists, "" to start one
-	workloads []string
-	Faults    []string
-	Masters   int
-	Members   int // of each group: a master and its replicas
-	Seconds   int
-	Clients   int // of each workload
-	Rate      int // operations a second, of each workload
-	Seed      uint64
-	Move      bool
-	Replicas  bool
-	mutants   []string // nil: all
-	Plant     bool
-	Proxy     bool     // join the nodes by a proxy, even where namespaces are allowed
-	eager     bool     // end the run at the first finding
-	Out       string   // directory of the results
-	Server    string   // path of redoubt-server
-	Next      string   // the same, of the one that an upgrade brings; "": the same one
-	named     string   // what -server says, for the command that repeats the run
-	Extra     []string // further arguments for each node of Redoubt
+	Command    string
+	System     report.System
+	Addr       string // of a cluster that exists, "" to start one
+	workloads  []string
+	Faults     []string
+	Masters    int
+	Members    int // of each group: a master and its replicas
+	Seconds    int
+	Clients    int // of each workload
+	Rate       int // operations a second, of each workload
+	Seed       uint64
+	Move       bool
+	Replicas   bool
+	Standalone bool     // every other client uses the standalone ports
+	mutants    []string // nil: all
+	Plant      bool
+	Proxy      bool     // join the nodes by a proxy, even where namespaces are allowed
+	eager      bool     // end the run at the first finding
+	Out        string   // directory of the results
+	Server     string   // path of redoubt-server
+	Next       string   // the same, of the one that an upgrade brings; "": the same one
+	named      string   // what -server says, for the command that repeats the run
+	Extra      []string // further arguments for each node of Redoubt
 }
 
 // ResultsDir gets a directory for each run.
@@ -210,6 +211,8 @@ func (s *Settings) check() error {
 		return errors.New("no workload is left: types does not go with -addr or Redis")
 	case s.Addr != "" && s.Faults != nil && !slices.Equal(s.Faults, []string{"failover"}):
 		return errors.New("with -addr the only fault is failover: the others need the nodes' machines")
+	case s.Standalone && !s.startsRedoubt():
+		return errors.New("-standalone goes with neither -addr nor Redis")
 	case s.Masters < UsualMasters || s.Members < UsualMembers || s.Members > maxNodes/s.Masters:
 		return fmt.Errorf("-masters is at least %d and -members at least %d, for %d nodes at most",
 			UsualMasters, UsualMembers, maxNodes)
@@ -318,6 +321,9 @@ func (s *Settings) Args() []string {
 	}
 	if s.System == report.Redoubt && s.Command == "test" && !s.Replicas {
 		add("-replicas=false")
+	}
+	if s.Standalone && s.Command == "test" {
+		add("-standalone")
 	}
 	if s.Plant {
 		add("-plant")

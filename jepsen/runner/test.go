@@ -137,7 +137,8 @@ func play(ctx context.Context, s *Settings, progress io.Writer) (r *playedRun, e
 	r = s.newResult()
 	r.Shape = s.shape()
 	files := openFiles(d.cluster)
-	histories, err := load(ctx, s, d, r)
+	ports := standalonePorts(d.cluster)
+	histories, err := load(ctx, s, d, ports, r)
 	r.Took = time.Since(began)
 	if err == nil {
 		note("clients have stopped; reading everything once more")
@@ -149,7 +150,7 @@ func play(ctx context.Context, s *Settings, progress io.Writer) (r *playedRun, e
 	if s.System == report.Redoubt {
 		logs := readLogs(d.cluster)
 		r.Findings = slices.Concat(endings(err), r.Findings, logs.alarms(), logs.secondLeaders(),
-			longOutages(r.Faults, r.busy), minorities(r.Faults))
+			longOutages(r.Faults, r.busy), minorities(r.Faults), redirections(ports, began))
 		r.Events = logs.events()
 		note("%s", r.Events)
 	}
@@ -212,12 +213,13 @@ func finish(ctx context.Context, histories []*workload.History) (err error) {
 
 // load has clients work while the faults are played, and notes in r what was done to the nodes.
 func load(
-	ctx context.Context, s *Settings, d *disturber, r *playedRun,
+	ctx context.Context, s *Settings, d *disturber, ports *workload.Standalone, r *playedRun,
 ) ([]*workload.History, error) {
 	working, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	histories, end := s.startClients(working, workload.Options{
 		Dial: proc.Dial, Addrs: d.cluster.Addrs(), Began: d.began, Replicas: s.Replicas,
+		Standalone: ports,
 	}, "")
 	m := &mover{cluster: d.cluster, rand: rand.New(rand.NewPCG(s.Seed, 1))}
 	var others sync.WaitGroup

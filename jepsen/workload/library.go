@@ -3,6 +3,7 @@ package workload
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"time"
@@ -24,9 +25,12 @@ func UsesLibrary(name string) bool { return name == GoRedis || name == Pipelines
 
 // newLibrary returns a client of go-redis that is set up as docs/operations.md advises. By default
 // it may keep to a dead master, or to the map of a node that was reset, for a minute; with
-// redis-server too.
+// redis-server too. Of standalone ports it is told, each second anew, that one has all slots.
 func newLibrary(o Options) *redis.ClusterClient {
 	logging.Disable() // it would log each node that is down
+	if o.Standalone != nil {
+		o.Dial, o.Addrs, o.Alone = o.Standalone.Dial, o.Standalone.Addrs, true
+	}
 	options := &redis.ClusterOptions{
 		Addrs: o.Addrs,
 		Dialer: func(ctx context.Context, _, addr string) (net.Conn, error) {
@@ -35,9 +39,9 @@ func newLibrary(o Options) *redis.ClusterClient {
 		ClusterStateReloadInterval: time.Second,
 	}
 	if o.Alone {
-		all := redis.ClusterSlot{End: 16383, Nodes: []redis.ClusterNode{{Addr: o.Addrs[0]}}}
 		options.ClusterSlots = func(context.Context) ([]redis.ClusterSlot, error) {
-			return []redis.ClusterSlot{all}, nil
+			one := redis.ClusterNode{Addr: o.Addrs[rand.IntN(len(o.Addrs))]}
+			return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{one}}}, nil
 		}
 	}
 	library := redis.NewClusterClient(options)

@@ -16,19 +16,23 @@ const (
 )
 
 // listener listens at one node after the other, until ctx ends. Every other one listens to a
-// channel of a shard, and the rest to all channels of the workload. The history has an operation
-// for each channel and connection.
+// channel of a shard, and the rest to all channels of the workload. Half of each use the standalone
+// ports, if there are any. The history has an operation for each channel and connection.
 func (h *History) listener(ctx context.Context, id int) {
 	r := rand.New(rand.NewPCG(h.Seed, uint64(id)))
+	dial, addrs := h.Dial, h.Addrs
+	if h.Standalone != nil && id%4 >= 2 {
+		dial, addrs = h.Standalone.Dial, h.Standalone.Addrs
+	}
 	for ctx.Err() == nil {
-		node, channels := h.Addrs[r.IntN(len(h.Addrs))], h.Workload.channels()
+		node, channels := addrs[r.IntN(len(addrs))], h.Workload.channels()
 		subscribe := []string{"PSUBSCRIBE", h.Workload.prefix + h.Workload.Name + ":*"}
 		if id%2 == 1 {
 			channels = channels[r.IntN(len(channels)):][:1]
 			subscribe = []string{"SSUBSCRIBE", channels[0]}
 		}
-		if addr, moved := client.Moved(h.listen(ctx, id, node, subscribe, channels)); moved {
-			h.listen(ctx, id, addr, subscribe, channels)
+		if addr, moved := client.Moved(h.listen(ctx, id, dial, node, subscribe, channels)); moved {
+			h.listen(ctx, id, dial, addr, subscribe, channels)
 		}
 		select {
 		case <-ctx.Done():
@@ -48,9 +52,9 @@ func (w *Workload) channels() (names []string) {
 }
 
 // listen notes what comes over one connection, and returns the answer to its subscription.
-func (h *History) listen(
-	ctx context.Context, id int, node string, subscribe, channels []string) client.Reply {
-	conn, err := client.Open(ctx, h.Dial, node, h.Timeout)
+func (h *History) listen(ctx context.Context, id int, dial client.Dial, node string,
+	subscribe, channels []string) client.Reply {
+	conn, err := client.Open(ctx, dial, node, h.Timeout)
 	if err != nil {
 		return client.Reply{Outcome: client.Failed, Err: err}
 	}

@@ -29,6 +29,9 @@ type Options struct {
 	Alone    bool      // the only server has all keys, and may lack CLUSTER SLOTS
 	AnyClock bool      // the nodes' clocks may jump
 
+	// Standalone, if it is set, is used by every other client, and by those of go-redis.
+	Standalone *Standalone
+
 	// Think takes the place of Rate if it is set. It waits until a client's next operation is due,
 	// or returns false when stop is closed.
 	Think func(r *rand.Rand, stop <-chan struct{}) bool
@@ -89,6 +92,9 @@ const listenerIDs = 1000
 func (h *History) client(ctx context.Context, id int) {
 	r := rand.New(rand.NewPCG(h.Seed, uint64(id)))
 	c := client.NewCluster(h.Dial, h.Addrs, h.Timeout)
+	if h.isPlain(id) {
+		c = h.Standalone.NewClient(r)
+	}
 	defer c.Close()
 	think := h.Think
 	if think == nil {
@@ -96,7 +102,7 @@ func (h *History) client(ctx context.Context, id int) {
 	}
 	for think(r, ctx.Done()) {
 		steps, node := h.Workload.Next(r), ""
-		if h.Replicas && len(steps) == 1 && !steps[0].Writes() && r.IntN(3) == 0 {
+		if h.Replicas && !h.isPlain(id) && len(steps) == 1 && !steps[0].Writes() && r.IntN(3) == 0 {
 			node = h.Addrs[r.IntN(len(h.Addrs))]
 		}
 		if !h.operateAndFollow(c, id, node, steps, r) {
@@ -104,6 +110,9 @@ func (h *History) client(ctx context.Context, id int) {
 		}
 	}
 }
+
+// isPlain reports whether a client uses the standalone ports. Those that read in the end do not.
+func (h *History) isPlain(id int) bool { return h.Standalone != nil && id < h.Clients && id%2 == 0 }
 
 // operateAndFollow runs an operation and those that follow from it, and reports whether all were
 // done.
@@ -144,7 +153,8 @@ func later(a, b time.Time) time.Time {
 // operate runs one operation to its end: clients are not interrupted, so every answer counts.
 func (h *History) operate(
 	c *client.Cluster, id int, node string, steps []check.Step) client.Outcome {
-	o := check.Op{Client: id, Steps: steps, Began: time.Since(h.Began), AnyClock: h.AnyClock}
+	o := check.Op{Client: id, Steps: steps, Began: time.Since(h.Began), AnyClock: h.AnyClock,
+		Standalone: h.isPlain(id)}
 	if h.library != nil && h.Workload.Name == Pipelines {
 		return h.sendPipeline(o)
 	}
