@@ -450,6 +450,7 @@ type SnapshotFaults struct {
 	ReadTime atomic.Int64  // how many nanoseconds it takes to read a snapshot
 	Missing  atomic.Uint64 // the index of a snapshot that is not listed, 0 for none
 	ReadLate atomic.Bool   // the Memory sets it if reading goes on after the group was closed
+	LastRead atomic.Int64  // the Memory sets it to the Unix time of each read, in nanoseconds
 }
 
 // SetSnapshotFaults applies f to the groups whose names begin with prefix.
@@ -495,6 +496,7 @@ func (r *slowSnapshot) Read(b []byte) (int, error) {
 		r.faults.ReadLate.Store(true)
 	}
 	r.late = r.s.closed.Load()
+	r.faults.LastRead.Store(time.Now().UnixNano())
 	if d := time.Duration(r.faults.ReadTime.Load()); d > 0 {
 		b = b[:min(len(b), r.part)]
 		time.Sleep(d / slowParts * time.Duration(len(b)) / time.Duration(r.part))

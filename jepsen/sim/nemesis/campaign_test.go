@@ -55,8 +55,8 @@ func TestRandomSchedules(t *testing.T) {
 		wg.Go(c.work)
 	}
 	wg.Wait()
-	t.Logf("%v\noperations of workloads: %v\nrecoveries: %v\n%v", c.sum, c.sum.work,
-		c.sum.recovered, c.sum.hits)
+	t.Logf("%v\noperations of workloads: %v\nrecoveries: %v\nstandalone ports: %v\n%v", c.sum,
+		c.sum.work, c.sum.recovered, c.sum.standalone, c.sum.hits)
 	if c.sum.schedules >= defaultRuns && c.only == nil &&
 		float64(c.sum.operations) < leastRate*c.sum.virtual.Seconds() {
 		t.Errorf("fewer than %d operations a second were done: that shows nothing", leastRate)
@@ -86,6 +86,7 @@ type totals struct {
 	operations, refused, unknown int
 	work                         map[string]int // operations that were done, by workload
 	recovered                    map[string]int // incidents, by their outcome
+	standalone                   map[string]int // schedules with such ports, and their errors
 	hits                         Hits
 }
 
@@ -99,7 +100,7 @@ func (s *totals) add(o totals) {
 	s.operations += o.operations
 	s.refused += o.refused
 	s.unknown += o.unknown
-	s.recovered = added(s.recovered, o.recovered)
+	s.recovered, s.standalone = added(s.recovered, o.recovered), added(s.standalone, o.standalone)
 	s.work, s.hits = added(s.work, o.work), added(s.hits, o.hits)
 }
 

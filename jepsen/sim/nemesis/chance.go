@@ -72,6 +72,7 @@ const (
 	streamFirewalls     = 34
 	streamSilence       = 35
 	streamNames         = 36
+	streamStandalone    = 37
 )
 
 // drawFrom begins one of the seed's streams.
@@ -125,6 +126,7 @@ func RandomSchedule(seed uint64, length time.Duration) *Schedule {
 	c.names(length)
 	c.shortDisks()
 	c.singleFaults()
+	c.standalonePorts(length)
 	sortSteps(c.Steps)
 	return &c.Schedule
 }

@@ -36,6 +36,7 @@ type Nemesis struct {
 	load      *sim.Load    // to which floods are added
 	traffic   *Traffic     // of the keys whose slot moves
 	work      *Work        // the clients that steps have started
+	proxies   *proxies     // nil without standalone ports
 	ambushes  []ambush     // that wait; see states.go
 	hits      Hits         // of all faults so far
 	giving    atomic.Bool  // that slot is on its way
@@ -79,7 +80,7 @@ type Nemesis struct {
 func NewNemesis(c *sim.Cluster, s *Schedule) *Nemesis {
 	return &Nemesis{
 		home: c.Hosts[0].Node.Map().ClusterID,
-		c:    c, schedule: s, owners: newOwners(s), began: time.Now(),
+		c:    c, schedule: s, owners: newOwners(s), began: time.Now(), proxies: newProxies(c, s),
 		work: newWork(c, s.Seed), hits: make(Hits), damaged: make(map[int]bool),
 		failing: make(map[int]bool), suspect: make(map[int]bool), ended: make(map[int]time.Time),
 		dying: make(map[int]chan struct{}), ids: make(map[int]string),
@@ -243,6 +244,7 @@ func (n *Nemesis) look() {
 	n.owners.Look(n.c)
 	n.countCopies()
 	n.checkClosedMembers()
+	n.checkProxies()
 	n.supervise()
 	n.advanceIncident()
 	n.askMaster()

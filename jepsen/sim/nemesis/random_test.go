@@ -102,7 +102,7 @@ func (r *run) play(t *testing.T) {
 	defer r.n.Commands.Wait()
 	r.load = sim.StartLoad(c, 2, r.s.Seed)
 	r.load.GuardLastCopies()
-	r.traffic = StartTraffic(c, 6, r.s.Hosts, r.s.Seed)
+	r.traffic = StartTraffic(c, 6, r.s.Hosts, r.s.Seed, r.n.proxies.ports())
 	r.n.load, r.n.traffic = r.load, r.traffic
 	r.playFaults(t)
 	r.n.Heal()
@@ -116,6 +116,7 @@ func (r *run) play(t *testing.T) {
 		r.wrong(t, "%v", err)
 	} else {
 		r.down = false
+		r.n.awaitProxies(simtest.ServiceLimit)
 	}
 	r.n.supervise()
 	if !sim.Until(simtest.SettleLimit, func() bool { return c.Level() == slotmap.NewestLevel }) {
@@ -125,6 +126,7 @@ func (r *run) play(t *testing.T) {
 		r.n.PlaySingleFaults()
 	}
 	r.n.speedUp()
+	r.n.closeProxies()
 	r.load.Stop()
 	r.traffic.Stop()
 	r.n.work.Stop()
@@ -270,6 +272,10 @@ func (r *run) checkHistory(t *testing.T) {
 		r.n.work.Print(r.logs)
 	}
 	r.sum.add(totals{hits: r.n.hits, work: done, recovered: r.n.recovered})
+	if p := r.n.proxies; p != nil {
+		r.sum.add(totals{standalone: map[string]int{"schedules": 1, "errors after the time-out": p.late,
+			"excused INDETERMINATE": p.excused}})
+	}
 }
 
 // wrong fails the test, and says so in the diary too: whoever waits for a long campaign

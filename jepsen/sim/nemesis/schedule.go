@@ -15,7 +15,7 @@ import (
 //  1. RandomSchedule (chance.go, faults.go) turns the seed into a cluster and a list of steps.
 //  2. The test (random_test.go) forms the cluster and starts clients. Those of Load write each key
 //     once, those of Traffic share a few hot keys, and those of Work play two of the workloads of
-//     redoubt-jepsen.
+//     redoubt-jepsen. In some schedules half of the last two use standalone ports (standalone.go).
 //  3. The Nemesis does each step at its time (steps.go), and each ambush when some host is in its
 //     state (states.go). It skips a step that would destroy more disks than a group survives
 //     (majority.go). The exception is a lost majority that an operator recovers (recoveries.go).
@@ -73,6 +73,7 @@ const (
 	KindCut       Kind = "cut"      // nothing from Hosts reaches Peers
 	KindHeal      Kind = "heal"     // it does again
 	KindReset     Kind = "reset"    // break the connections between Hosts and Peers
+	KindTunnels   Kind = "tunnels"  // those from Hosts to Peers lose replies for D, and break
 	KindDelay     Kind = "delay"    // messages from Hosts to Peers take D
 	KindLose      Kind = "lose"     // D in 100 packets from Hosts to Peers get lost
 	KindNarrow    Kind = "narrow"   // connections from Hosts to Peers carry D KiB a second; 0: any

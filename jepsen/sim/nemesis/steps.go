@@ -29,6 +29,8 @@ func (n *Nemesis) do(st Step) string {
 		n.each(st.Hosts, st.Peers, net.Heal)
 	case KindReset:
 		n.each(st.Hosts, st.Peers, net.Reset)
+	case KindTunnels:
+		return n.breakTunnels(st)
 	case KindPace:
 		n.c.Pace.Set(st.D)
 	case KindDelay:
@@ -65,7 +67,7 @@ func (n *Nemesis) do(st Step) string {
 	case KindAmbush:
 		return n.addAmbush(st)
 	case KindWork:
-		if err := n.work.Begin(st.What, n.schedule.has(KindClock)); err != nil {
+		if err := n.work.Begin(st.What, n.schedule.has(KindClock), n.proxies.ports()); err != nil {
 			n.complain("%v", err)
 		}
 	default:

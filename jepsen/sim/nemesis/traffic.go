@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/sim"
+	"github.com/redoubtdb/redoubt/jepsen/workload"
 	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -36,15 +37,19 @@ type Traffic struct {
 	count   map[client.Outcome]int
 }
 
-// StartTraffic starts n clients that know the first hosts of the cluster.
-func StartTraffic(c *sim.Cluster, n, hosts int, seed uint64) *Traffic {
+// StartTraffic starts n clients that know the first hosts of the cluster. Every other one uses the
+// standalone ports, unless these are nil.
+func StartTraffic(c *sim.Cluster, n, hosts int, seed uint64, ports *workload.Standalone) *Traffic {
 	t := &Traffic{
 		History: NewHistory(), Sets: NewSets(&c.Losses), cluster: c, addrs: c.Addrs()[:hosts],
 		stop: make(chan struct{}), count: make(map[client.Outcome]int),
 	}
 	for i := range n {
-		rng := rand.New(rand.NewPCG(seed, uint64(i)+100))
-		t.wg.Go(func() { t.run(i, rng) })
+		u := t.newUser(i, rand.New(rand.NewPCG(seed, uint64(i)+100)))
+		if ports != nil && i%2 == 0 {
+			u.ports, u.addrs = ports, ports.Addrs
+		}
+		t.wg.Go(u.run)
 	}
 	return t
 }
@@ -75,16 +80,30 @@ type user struct {
 	rng  *rand.Rand
 	conn *client.Cluster
 	last map[string]string // the value of each key that this client has seen last
+
+	ports *workload.Standalone // nil: it uses the cluster port
+	addrs []string             // of the ports that it uses
 }
 
-func (t *Traffic) run(id int, rng *rand.Rand) {
-	u := &user{Traffic: t, id: id, rng: rng, last: make(map[string]string)}
-	u.conn = client.NewCluster(t.cluster.Dial, t.addrs, sim.TrafficTimeout)
+func (t *Traffic) newUser(id int, rng *rand.Rand) *user {
+	return &user{Traffic: t, id: id, rng: rng, last: make(map[string]string), addrs: t.addrs}
+}
+
+func (u *user) connect() {
+	if u.ports != nil {
+		u.conn = u.ports.NewClient(u.rng)
+	} else {
+		u.conn = client.NewCluster(u.cluster.Dial, u.addrs, sim.TrafficTimeout)
+	}
+}
+
+func (u *user) run() {
+	u.connect()
 	defer func() { u.conn.Close() }()
-	for t.cluster.Pace.Think(rng, t.stop) {
-		if rng.IntN(200) == 0 { // a new client
+	for u.cluster.Pace.Think(u.rng, u.stop) {
+		if u.rng.IntN(200) == 0 { // a new client
 			u.conn.Close()
-			u.conn = client.NewCluster(t.cluster.Dial, t.addrs, sim.TrafficTimeout)
+			u.connect()
 		}
 		u.step()
 	}
@@ -110,6 +129,8 @@ func (u *user) step() {
 		u.get(register)
 	case p < 28:
 		u.get(counter)
+	case p < 42 && u.ports != nil:
+		u.pipeline(round)
 	case p < 42:
 		u.replicaGet([]string{register, counter}[u.rng.IntN(2)])
 	case p < 57:
@@ -175,6 +196,26 @@ func (u *user) replicaGet(key string) {
 	u.finish(op, r)
 	if client.Broken(r) {
 		u.conn.Drop(conn)
+	}
+}
+
+// pipeline counts up and reads counters of any masters in one piece, at any standalone port.
+func (u *user) pipeline(round int) {
+	conn, err := u.conn.Open(context.Background(), u.addrs[u.rng.IntN(len(u.addrs))])
+	if err != nil {
+		return
+	}
+	var ops []*Op
+	var commands [][]string
+	for range 1 + u.rng.IntN(4) {
+		o := Op{Client: u.id, Kind: []string{opGet, opIncr}[u.rng.IntN(2)], Where: "in a pipeline",
+			Key: fmt.Sprintf("ctr:%d:%d", u.rng.IntN(hotKeys), round)}
+		ops, commands = append(ops, u.History.Call(o)), append(commands, []string{o.Kind, o.Key})
+	}
+	for i, r := range conn.Pipeline(commands...) {
+		if u.finish(ops[i], r); client.Broken(r) {
+			u.conn.Drop(conn)
+		}
 	}
 }
 
@@ -280,8 +321,8 @@ func (u *user) look(key string) bool {
 // ReadBack reads every key once more, at the end, when the cluster is whole: the last
 // operations of their histories. It returns the keys that could not be read.
 func (t *Traffic) ReadBack() (unread []string) {
-	u := &user{Traffic: t, id: -1, rng: rand.New(rand.NewPCG(0, 0)), last: make(map[string]string)}
-	u.conn = client.NewCluster(t.cluster.Dial, t.addrs, sim.TrafficTimeout)
+	u := t.newUser(-1, rand.New(rand.NewPCG(0, 0)))
+	u.connect()
 	defer u.conn.Close()
 	keys := make(map[string]bool)
 	for _, o := range t.History.Ops() {

@@ -70,8 +70,8 @@ func newWork(c *sim.Cluster, seed uint64) *Work {
 	return w
 }
 
-// Begin starts the clients of a workload. anyClock says that clocks will jump.
-func (w *Work) Begin(name string, anyClock bool) error {
+// Begin starts the clients of a workload. anyClock says that clocks will jump. ports may be nil.
+func (w *Work) Begin(name string, anyClock bool, ports *workload.Standalone) error {
 	kind, err := workload.New(name, "")
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func (w *Work) Begin(name string, anyClock bool) error {
 	h := workload.NewHistory(kind, workload.Options{
 		Dial: w.cluster.Dial, Addrs: w.cluster.Formed(), Clients: workClients,
 		Timeout: sim.TrafficTimeout, Seed: w.seed, Began: time.Now(), Replicas: true,
-		Think: w.cluster.Pace.Think, AnyClock: anyClock,
+		Think: w.cluster.Pace.Think, AnyClock: anyClock, Standalone: ports,
 	})
 	w.histories = append(w.histories, h)
 	w.clients.Go(func() { h.Run(w.ctx) })
