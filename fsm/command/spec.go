@@ -25,6 +25,7 @@ type Spec struct {
 	KeyPattern func(args [][]byte) (at int)
 	Channels   ChannelArgs
 	Program    Program
+	Pick       Pick
 
 	// Waits reports whether a command with the flag Blocking may wait with these arguments; nil:
 	// with any.
@@ -115,6 +116,15 @@ const (
 	Debug
 	// Memory marks the container to which the frontend adds the subcommands about its process.
 	Memory
+)
+
+// Pick says how a command over all slots picks some of the keys, so that one group can answer it.
+type Pick uint8
+
+// The values of Pick. The zero value is that of all other commands.
+const (
+	ByCursor Pick = iota + 1 // its first argument is a cursor: see ScanSlot
+	AtRandom
 )
 
 // Program marks the commands with which the state machine runs Lua, and says what their first

@@ -83,10 +83,10 @@ func (s *Server) addOtherGroups(d *info.Data) {
 // passAllKeys gives a slot to SCAN and RANDOMKEY. It refuses nothing.
 func passAllKeys(c *Conn, q *call) string {
 	switch {
-	case !q.spec.Flags.Has(command.AllSlots), q.wrong != "":
-	case q.spec.Name == "scan":
+	case q.wrong != "":
+	case q.spec.Pick == command.ByCursor:
 		q.aimScan(c.srv.topology.Map())
-	case q.spec.Name == "randomkey":
+	case q.spec.Pick == command.AtRandom:
 		q.aimRandomKey(c)
 	}
 	return ""
