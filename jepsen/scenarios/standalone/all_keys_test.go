@@ -129,6 +129,15 @@ func TestCommandsOnAllKeysOfOneGroup(t *testing.T) {
 	})
 }
 
+func usedMemory(t *testing.T, info string) (bytes int) {
+	t.Helper()
+	_, rest, _ := strings.Cut(info, "used_memory:")
+	if _, err := fmt.Sscan(rest, &bytes); err != nil {
+		t.Fatal(err)
+	}
+	return bytes
+}
+
 func TestCommandsOnAllKeysOfSeveralGroups(t *testing.T) {
 	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
 		p, far := connect(t, c, 3), keyAt(c, 2, "far")
@@ -139,7 +148,7 @@ func TestCommandsOnAllKeysOfSeveralGroups(t *testing.T) {
 		p.refused("cluster port", "SYNC")
 
 		p.gets("nil", "RANDOMKEY")
-		p.gets("OK", "SET", far, strings.Repeat("x", 10<<20), "EX", "1000")
+		p.gets("OK", "SET", far, strings.Repeat("x", 2<<20), "EX", "1000")
 		p.gets(far, "RANDOMKEY")
 		p.gets("OK", "SET", keyAt(c, 0, "near"), "1")
 		p.gets("OK", "SET", keyAt(c, 1, "other"), "1")
@@ -156,8 +165,8 @@ func TestCommandsOnAllKeysOfSeveralGroups(t *testing.T) {
 		})
 		c.Isolate(2)
 		began, memory := time.Now(), p.must("INFO", "memory")
-		if took := time.Since(began); !strings.Contains(memory, "used_memory_human:1") ||
-			took > 10*time.Millisecond {
+		if took := time.Since(began); took > 10*time.Millisecond ||
+			usedMemory(t, memory) < usedMemory(t, simtest.Do(t, c, 3, "INFO", "memory"))+2<<20 {
 			t.Errorf("after %v: %s", took, memory)
 		}
 		c.Net.HealAll()

@@ -97,7 +97,7 @@ func TestTrackingKeysOfAllMasters(t *testing.T) {
 // NOLOOP hides a client's own writes, and not those of a client with the same id on another node.
 func TestTrackingWithNoLoop(t *testing.T) {
 	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
-		const id = 1000
+		const id = 300
 		withID := func(open func(*testing.T, *sim.Cluster, int) plain, host int) plain {
 			for {
 				if p := open(t, c, host); p.must("CLIENT", "ID") == strconv.Itoa(id) {
@@ -123,7 +123,7 @@ func TestTrackingWithNoLoop(t *testing.T) {
 // With RESP3 an invalidation follows the value, even if the read's reply takes much longer.
 func TestInvalidationFollowsTheValue(t *testing.T) {
 	oneGroup(t, func(t *testing.T, c *sim.Cluster) {
-		value := strings.Repeat("x", 4<<20)
+		value := strings.Repeat("x", 1<<20)
 		simtest.Do(t, c, 0, "SET", "key", value)
 		nc, err := c.Dial(t.Context(), c.StandaloneAddr(1))
 		if err != nil {

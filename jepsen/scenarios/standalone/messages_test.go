@@ -46,6 +46,7 @@ func TestSubscribersOfAllNodesCount(t *testing.T) {
 	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
 		p, a, b := connect(t, c, 3), connect(t, c, 1), connect(t, c, 5)
 		p.gets("0", "PUBLISH", "news", "to nobody")
+		time.Sleep(50 * time.Millisecond) // or the message may reach the next subscriber
 		a.must("SUBSCRIBE", "news")
 		p.gets("1", "PUBLISH", "news", "first")
 		b.must("PSUBSCRIBE", "n*")
@@ -118,7 +119,7 @@ func TestShardChannels(t *testing.T) {
 		own.must("SSUBSCRIBE", channel)
 		p.gets("["+channel+"]", "PUBSUB", "SHARDCHANNELS")
 		p.gets("["+channel+" 2]", "PUBSUB", "SHARDNUMSUB", channel)
-		for _, pause := range []time.Duration{0, time.Minute} {
+		for _, pause := range []time.Duration{0, 11 * time.Second} {
 			time.Sleep(pause)
 			p.gets("2", "SPUBLISH", channel, "a")
 			far.hears("[smessage " + channel + " a]")

@@ -67,7 +67,8 @@ func TestScriptsAreKnownOnAllNodes(t *testing.T) {
 	})
 }
 
-// The endless scripts sleep, or virtual time would not pass.
+// Virtual time passes only while nothing computes or waits for a lock. So the endless scripts
+// sleep, and there are no save points.
 func TestKillReachesTheMaster(t *testing.T) {
 	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
 		const endless = "while true do redis.call('DEBUG', 'SLEEP', '0.01') end"
@@ -95,5 +96,5 @@ func TestKillReachesTheMaster(t *testing.T) {
 		if got := runner.next(); !strings.Contains(got, "killed") {
 			t.Errorf("the function has ended with %s", got)
 		}
-	}, "--busy-reply-threshold", "100")
+	}, "--busy-reply-threshold", "100", "--save", "")
 }
