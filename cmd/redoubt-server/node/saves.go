@@ -312,7 +312,7 @@ func (s *saves) pointsLoop() {
 			continue
 		}
 		points := s.Config.Load().Storage.SavePoints
-		if saveDue(points, now.Sub(w.last), g.ChangesSinceSnapshot()) &&
+		if len(points) > 0 && saveDue(points, now.Sub(w.last), g.ChangesSinceSnapshot()) &&
 			s.begin(savesAll) == noSave {
 			w.tried = now
 			s.run(savesAll)
