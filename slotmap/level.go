@@ -57,6 +57,7 @@ const (
 	//   - Requests and waiters with tickets, and the withdrawal of a tunnel (fsm/tickets.go).
 	//   - Tunnels (bus.KindTunnel).
 	//   - SORT with patterns that name keys in any slot.
+	//   - A SCAN that comes with a slot goes through the cluster (fsm/command/scan_cluster.go).
 	LevelThird Level = 3
 
 	// BaseLevel is known to every build that can run beside this one, so what it adds is written

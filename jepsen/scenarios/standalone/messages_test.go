@@ -49,6 +49,7 @@ func TestSubscribersOfAllNodesCount(t *testing.T) {
 		time.Sleep(50 * time.Millisecond) // or the message may reach the next subscriber
 		a.must("SUBSCRIBE", "news")
 		p.gets("1", "PUBLISH", "news", "first")
+		time.Sleep(50 * time.Millisecond)
 		b.must("PSUBSCRIBE", "n*")
 		p.gets("2", "PUBLISH", "news", "second")
 		a.hears("[message news first]", "[message news second]")
