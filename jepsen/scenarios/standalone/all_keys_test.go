@@ -40,7 +40,7 @@ func moveSlot(t *testing.T, c *sim.Cluster, slot uint16, to int) {
 	})
 }
 
-// SCAN misses no key that stays, while slots move and a master dies. Each call goes to another node.
+// SCAN misses no key that stays, while slots move and a master dies. The calls go to several nodes.
 func TestScanDuringARebalance(t *testing.T) {
 	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
 		nodes := []plain{connect(t, c, 3), connect(t, c, 0), connect(t, c, 5)}

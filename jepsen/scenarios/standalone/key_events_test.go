@@ -156,7 +156,9 @@ func TestInvalidationFollowsTheValue(t *testing.T) {
 func TestNoTrackingClientStaysStale(t *testing.T) {
 	const proxy, master, replica = 5, 0, 3
 	for name, disturb := range map[string]func(t *testing.T, c *sim.Cluster, key string){
-		"failover":      func(t *testing.T, c *sim.Cluster, _ string) { simtest.FailOverTo(t, c, replica) },
+		"failover": func(t *testing.T, c *sim.Cluster, _ string) {
+			simtest.FailOverTo(t, c, replica)
+		},
 		"kill":          func(_ *testing.T, c *sim.Cluster, _ string) { c.Kill(master) },
 		"silence":       func(_ *testing.T, c *sim.Cluster, _ string) { c.Isolate(master) },
 		"proxy cut off": func(_ *testing.T, c *sim.Cluster, _ string) { c.Isolate(proxy) },
