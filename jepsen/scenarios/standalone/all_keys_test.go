@@ -29,17 +29,6 @@ func scanStep(p plain, cursor string, seen map[string]bool, options ...string) (
 	return next
 }
 
-// moveSlot sends a slot to the master of another group, and waits until all nodes know it.
-func moveSlot(t *testing.T, c *sim.Cluster, slot uint16, to int) {
-	t.Helper()
-	number, group := strconv.Itoa(int(slot)), sim.GroupOf(c, to)
-	simtest.Do(t, c, c.Master(slot), "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", number, number,
-		"NODE", string(c.ID(to)))
-	simtest.Await(t, "the slot moves", func() bool {
-		return c.All(func(i int) bool { return c.Node(i).Map().Owner(slot) == group })
-	})
-}
-
 // SCAN misses no key that stays, while slots move and a master dies. The calls go to several nodes.
 func TestScanDuringARebalance(t *testing.T) {
 	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
@@ -82,7 +71,7 @@ func TestScanOfASlotThatMoves(t *testing.T) {
 		for i := range 40 { // the new owner gets these last
 			p.gets("OK", "SET", fmt.Sprintf("%s:%d", tag, i), "new")
 		}
-		moveSlot(t, c, slotmap.KeySlot([]byte(tag)), 1)
+		moveSlot(t, c, tag, 0, 1)
 		for cursor != "0" {
 			cursor = scanStep(p, cursor, seen, "MATCH", "*:*", "TYPE", "string")
 		}

@@ -20,14 +20,6 @@ func forwarded(c *sim.Cluster, host int, name string) int {
 	return n
 }
 
-// hears fails the test unless the next reply is want.
-func (p plain) hears(want string) {
-	p.t.Helper()
-	if got := p.next(); got != want {
-		p.t.Errorf("got %.200s, want %.200s", got, want)
-	}
-}
-
 // leaderOf waits until a host other than but leads the group of a key.
 func leaderOf(t *testing.T, c *sim.Cluster, key string, but int) (host int) {
 	t.Helper()

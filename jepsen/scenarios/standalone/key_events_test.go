@@ -10,7 +10,6 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
-	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // Each event of each master comes once, under the master's name for it. The cluster port of the
@@ -166,7 +165,7 @@ func TestNoTrackingClientStaysStale(t *testing.T) {
 			breakTunnels(t, c, proxy, master)
 		},
 		"migration": func(t *testing.T, c *sim.Cluster, key string) {
-			moveSlot(t, c, slotmap.KeySlot([]byte(key)), 1)
+			moveSlot(t, c, key, master, 1)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -16,12 +16,13 @@ func onClusterPort(t *testing.T, c *sim.Cluster, host int) plain {
 	return plain{simtest.ConnectTo(t, c, host), t}
 }
 
-// hears fails the test unless the next messages are these.
+// hears fails the test unless the next replies or messages are these.
 func (p plain) hears(messages ...string) {
 	p.t.Helper()
 	for _, want := range messages {
 		if got := p.next(); got != want {
-			p.t.Fatalf("heard %.200s, want %s", got, want)
+			p.t.Errorf("heard %.200s, want %.200s", got, want)
+			return
 		}
 	}
 }
