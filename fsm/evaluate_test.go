@@ -221,8 +221,11 @@ func TestReadsOfABusyMachine(t *testing.T) {
 	case <-time.After(10 * time.Second):
 		t.Error("Gate waits for the script")
 	}
-	e.TellBusy()
 	get := opOf(table, argv("GET a"))
+	if got := m.QuickView(&get, &resp.Writer{}, 1); got != Busy { // it must not wait
+		t.Errorf("a quick read of a key that the script has written: %d", got)
+	}
+	e.TellBusy()
 	if got := m.View(&get, &resp.Writer{}, 1); got != Busy {
 		t.Errorf("a read of a key that the script has written: %d", got)
 	}

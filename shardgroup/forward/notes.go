@@ -9,7 +9,7 @@ import (
 )
 
 // Notes tell the proxy what a piece has done besides its replies. The client's frontend counts it,
-// shows it in MONITOR, SLOWLOG and ACL LOG, and sends the scripts' messages. Receipts have no notes.
+// shows it in MONITOR, SLOWLOG and ACL LOG, and sends the scripts' messages. Receipts lack them.
 //
 // Each note is: its kind, the position of an op, and the fields of that kind.
 const (

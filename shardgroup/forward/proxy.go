@@ -7,8 +7,8 @@
 //
 //  1. Submit makes a job of each request. Its next ops that one group can run together are a piece
 //     (route.go). A job has one piece under way at a time, so its ops take effect in their order.
-//  2. The piece goes into the link to that group's leader (link.go): a tunnel, or calls in memory if
-//     this node leads. A link lasts for one term at most. Submit writes once to each tunnel.
+//  2. The piece goes into the link to that group's leader (link.go): a tunnel, or calls in memory
+//     if this node leads. A link lasts for one term at most. Submit writes once to each tunnel.
 //  3. The leader's end of a link is a session (session.go). It gives the writes that have arrived
 //     together to the group at once, with tickets. Quick reads run on the spot and share one proof
 //     of leadership; slow ones go to a few goroutines (reads.go).

@@ -260,7 +260,7 @@ func (n *Node) startFrontend(
 		Admin: administration{n.membership, n.admin, n.saves, n.addresses},
 		Peers: n.peers, Events: n.agent.Events, Proxy: n.proxy,
 		ProxyStats: func() info.Forwarding { return info.Forwarding(n.proxy.Stats()) },
-		Specs: specs, Scripts: engine, Log: n.Log,
+		Specs:      specs, Scripts: engine, Log: n.Log,
 		Databases: n.agent.Databases, CrossSlots: n.agent.CrossSlots, Dial: n.Deps.Bus.Dial,
 		Time:      n.shard.trustedTime,
 		CutOff:    n.isCutOff,
