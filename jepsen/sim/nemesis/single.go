@@ -415,6 +415,7 @@ func (n *Nemesis) recover(h int, lost []slotmap.NodeID) bool {
 		if plan, err = n.c.Prepare(h, lost); err == nil {
 			n.note("host %d has made %s", h, strings.Join(plan.Lines, " | "))
 			err = n.c.Commit(plan)
+			n.proxies.noteRecovery()
 		}
 		return err == nil
 	}) {

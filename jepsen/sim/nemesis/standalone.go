@@ -94,6 +94,13 @@ func (p *proxies) ports() *workload.Standalone {
 	return p.Standalone
 }
 
+// noteRecovery notes that a recovery is under way. p may be nil.
+func (p *proxies) noteRecovery() {
+	if p != nil {
+		p.recovery = time.Now()
+	}
+}
+
 // breakTunnels lets the tunnels from some hosts to others lose their replies, and then breaks them.
 func (n *Nemesis) breakTunnels(st Step) string {
 	found := 0
@@ -119,7 +126,7 @@ func (n *Nemesis) checkProxies() {
 		return
 	}
 	if n.incident != nil {
-		p.recovery = time.Now()
+		p.noteRecovery()
 	}
 	for h, last := range p.nodes {
 		if p.nodes[h] = n.c.Node(h); p.nodes[h] != last || !n.atHome(h) || last.Err() != nil {
