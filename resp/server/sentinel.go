@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"net"
@@ -9,7 +10,6 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
-	"github.com/redoubtdb/redoubt/resp/server/info"
 	"github.com/redoubtdb/redoubt/resp/server/pubsub"
 	"github.com/redoubtdb/redoubt/resp/server/sentinel"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -24,8 +24,8 @@ import (
 //
 // They need no password, since libraries by default send theirs only to the master. Opening the
 // port is the operator's consent that whoever reaches it learns the nodes' ids and addresses. AUTH
-// checks the cluster's users as anywhere, but grants no further command. Protected mode applies, and
-// so do the small limits of clients that have not authenticated.
+// checks the cluster's users as anywhere, but grants no further command. Protected mode applies,
+// and so do the small limits of clients that have not authenticated.
 //
 // They subscribe in a hub of their own, which carries nothing but +switch-master (watchMaster).
 
@@ -40,27 +40,26 @@ const (
 	errSentinelLimitF = "ERR the Sentinel port allows %d subscriptions, with names of up to %d bytes"
 )
 
-// sentinelShares reports whether a command works on the Sentinel port as on the others.
-func sentinelShares(name string) bool {
-	switch name {
-	case "auth", "hello", "ping", "quit", "subscribe", "unsubscribe", "psubscribe", "punsubscribe",
-		"client|id", "client|getname", "client|setname", "client|setinfo", "client|capa":
-		return true
-	}
-	return false
-}
+// sentinelShares are the commands that work on the Sentinel port as on the others.
+const sentinelShares = "auth hello ping quit subscribe unsubscribe psubscribe punsubscribe " +
+	"client|id client|getname client|setname client|setinfo client|capa"
 
 // sentinelPort is what the Server has for that port.
 type sentinelPort struct {
-	table    *command.Table    // has SENTINEL, which the other ports do not know
-	fronts   map[string]*front // by the spec's name: SENTINEL's subcommands, INFO and ROLE
+	table    *command.Table           // has SENTINEL, which the other ports do not know
+	fronts   map[*command.Spec]*front // all that may run there
 	hub      *pubsub.Hub[*Conn]
 	cutOff   func() bool // see Deps
 	watching sync.Once
 }
 
-func (p *sentinelPort) init(cutOff func() bool) (err error) {
-	p.hub, p.cutOff = newHub(), cutOff
+// init needs the Server's table of commands.
+func (p *sentinelPort) init(s *Server, cutOff func() bool) (err error) {
+	p.hub, p.cutOff, p.fronts = newHub(), cutOff, map[*command.Spec]*front{}
+	for name := range bytes.FieldsSeq([]byte(sentinelShares)) {
+		spec := s.table.Find(name)
+		p.fronts[spec] = s.fronts[spec]
+	}
 	answers := func(spec *command.Spec, run func(*sentinel.View, [][]byte, *resp.Writer)) front {
 		serve := func(_ *Server, c *Conn, args [][]byte, w *resp.Writer) {
 			run(c.sentinelView(), args, w)
@@ -72,12 +71,10 @@ func (p *sentinelPort) init(cutOff func() bool) (err error) {
 		subs = append(subs, answers(sub.Spec, sub.Run))
 	}
 	container := sentinel.Container()
-	p.fronts = map[string]*front{
-		"info": new(answers(info.Spec(), sentinel.Info)),
-		"role": new(answers(&command.Spec{Name: "role"}, sentinel.Role)),
-	}
-	for _, f := range family(container, subs...)[1:] {
-		p.fronts[f.spec.Name] = &f
+	for _, f := range append(family(container, subs...)[1:],
+		answers(s.table.Find([]byte("info")), sentinel.Info),
+		answers(s.table.Find([]byte("role")), sentinel.Role)) {
+		p.fronts[f.spec] = &f
 	}
 	p.table, err = command.NewTable([]*command.Spec{container})
 	return err
@@ -106,12 +103,7 @@ func (q *call) passSentinel(c *Conn) (text string) {
 	} else {
 		text = passKnown(c, q)
 	}
-	switch {
-	case q.spec == nil:
-		return text
-	case p.fronts[q.spec.Name] != nil:
-		q.front = p.fronts[q.spec.Name]
-	case !sentinelShares(q.spec.Name):
+	if q.front = p.fronts[q.spec]; q.front == nil && q.spec != nil {
 		text = fmt.Sprintf(errNotOnSentinelF, q.spec.Name)
 		q.reset(q.args)
 	}

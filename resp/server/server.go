@@ -196,7 +196,7 @@ func New(d Deps) (*Server, error) {
 	if err := s.buildTable(d.Specs); err != nil {
 		return nil, fmt.Errorf("server: command table: %w", err)
 	}
-	if err := s.sentinel.init(d.CutOff); err != nil {
+	if err := s.sentinel.init(s, d.CutOff); err != nil {
 		return nil, fmt.Errorf("server: commands of the Sentinel port: %w", err)
 	}
 	s.accounts.commands, s.accounts.changing = acl.NewCommands(s.table), make(permits, 1)

@@ -118,7 +118,7 @@ func TestSentinelKeepsLivingNode(t *testing.T) {
 	})
 }
 
-// A node that stops has another one named before it is gone, without waiting to be marked as failed.
+// A node that stops has another one named at once, without waiting to be marked as failed.
 func TestSentinelLeavesStoppingNode(t *testing.T) {
 	withSentinels(t, func(t *testing.T, c *sim.Cluster) {
 		c.Stop(0)
@@ -144,7 +144,8 @@ func TestCutOffSentinel(t *testing.T) {
 		}
 		master := namedBy(t, c, 1)
 		c.Net.HealAll()
-		if got, want := listener.next(), switchMessage(c, "mymaster", 0, master); got != "[message "+want {
+		want := "[message " + switchMessage(c, "mymaster", 0, master)
+		if got := listener.next(); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 		awaitNamed(t, c, master, 0, 1, 2)

@@ -1,6 +1,6 @@
 // Package sentinel answers the commands by which a node is a Redis Sentinel: SENTINEL, and that
-// port's HELLO, INFO and ROLE. All answers come from the map, which also says which node is named as
-// the master (slotmap/sentinel.go).
+// port's HELLO, INFO and ROLE. All answers come from the map, which also says which node is named
+// as the master (slotmap/sentinel.go).
 //
 // Not its job: connections (resp/server/sentinel.go). It keeps no state and changes nothing.
 package sentinel
@@ -87,8 +87,8 @@ func Help() []string {
 	}
 }
 
-// addr returns where the client reaches a port of a node. If the node lacks a standalone port of the
-// client's kind, with or without TLS, it returns the other one.
+// addr returns where the client reaches a port of a node. If the node lacks a standalone port of
+// the client's kind, with or without TLS, it returns the other one.
 func (v *View) addr(n *slotmap.Node, kind slotmap.PortKind) (host, port string) {
 	other := v.Client
 	other.TLS = !other.TLS
