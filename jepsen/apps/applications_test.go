@@ -1,7 +1,9 @@
 package apps
 
 import (
+	"errors"
 	"flag"
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -34,7 +36,7 @@ type application struct {
 var (
 	hasNode = []string{"node", "--input-type=module", "--eval",
 		"if (parseInt(process.versions.node) < 26) throw 'Node.js 26 is needed'; await import('bullmq')"}
-	hasPython = []string{"/usr/bin/python3", "-c", "import redis.cluster"}
+	hasPython = []string{python, "-c", "import redis.cluster"}
 )
 
 var applications = []application{
@@ -46,8 +48,7 @@ var applications = []application{
 	{"sessions", "any", 2, false, process("node", "sessions.js"), hasNode},
 	{"limiter", "limit:a", 2, false, process("node", "limiter.js"), hasNode},
 	{"redlock", "door", 3, false, process("node", "redlock.js"), hasNode},
-	{"redis-py", "{py}", 5, false, process("/usr/bin/python3", "../python/redispy.py"),
-		hasPython},
+	{"redis-py", "{py}", 5, false, process(python, "../python/redispy.py"), hasPython},
 }
 
 const (
@@ -69,15 +70,21 @@ func TestApplications(t *testing.T) {
 	}
 }
 
-func play(t *testing.T, c *proc.Cluster, a application) {
-	if a.probe != nil {
-		cmd := exec.Command(a.probe[0], a.probe[1:]...)
-		cmd.Dir = scripts
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Logf("scripts/apps.sh installs the libraries: %v\n%s", err, out)
-			tier.Missing(t, filepath.Base(a.probe[0])+" with the applications' libraries")
-		}
+// need skips the test if something is missing that the application needs.
+func (a application) need(t *testing.T) {
+	if a.probe == nil {
+		return
 	}
+	cmd := exec.Command(a.probe[0], a.probe[1:]...)
+	cmd.Dir = scripts
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Logf("make deps installs the libraries: %v\n%s", err, out)
+		tier.Missing(t, filepath.Base(a.probe[0])+" with the applications' libraries")
+	}
+}
+
+func play(t *testing.T, c *proc.Cluster, a application) {
+	a.need(t)
 	defer restore(t, c)
 	w := startWork(a.run, c.Addrs())
 	defer w.report(t)
@@ -177,6 +184,12 @@ func restore(t *testing.T, c *proc.Cluster) {
 // getsOn waits until each part of the application has got some more work done.
 func getsOn(t *testing.T, w *work, parts int) {
 	t.Helper()
+	if err := w.getOn(parts); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (w *work) getOn(parts int) error {
 	before := w.progress()
 	ready := func() bool {
 		n := 0
@@ -188,12 +201,13 @@ func getsOn(t *testing.T, w *work, parts int) {
 		return n == parts || w.ended()
 	}
 	if !proc.Until(patience, ready) {
-		t.Fatalf("the %d parts of the application have not all got on in %v: %v, and before %v",
+		return fmt.Errorf("the %d parts have not all got on in %v: %v, and before %v",
 			parts, patience, w.progress(), before)
 	}
 	if w.ended() {
-		t.Fatal("the application has ended by itself")
+		return errors.New("the application has ended by itself")
 	}
+	return nil
 }
 
 // masterOf is the node that serves a key.
@@ -212,9 +226,17 @@ func masterOf(t *testing.T, c *proc.Cluster, key string) int {
 func cluster(t *testing.T) *proc.Cluster {
 	t.Helper()
 	tier.Need(t, "redis-cli")
-	server := tier.Server(t, proc.Build)
-	c, err := proc.New(server, t.TempDir(), 6, "--notify-keyspace-events", "Ex",
-		"--cluster-node-timeout", "1000")
+	c := prepare(t, 6, "--notify-keyspace-events", "Ex", "--cluster-node-timeout", "1000")
+	if err := c.Form(1); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+// prepare returns nodes that do not run yet, and end with the test.
+func prepare(t *testing.T, nodes int, args ...string) *proc.Cluster {
+	t.Helper()
+	c, err := proc.New(tier.Server(t, proc.Build), t.TempDir(), nodes, args...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -226,9 +248,6 @@ func cluster(t *testing.T) *proc.Cluster {
 		}
 		c.Close()
 	})
-	if err := c.Form(1); err != nil {
-		t.Fatal(err)
-	}
 	return c
 }
 

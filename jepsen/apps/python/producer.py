@@ -1,0 +1,20 @@
+"""What the frameworks in Python have in common. jobs_test.go tells how they talk to the test."""
+
+import os
+import sys
+from collections.abc import Callable
+
+
+def tell(text: str) -> None:
+    """Prints a line in one piece, also where a worker has redirected sys.stdout."""
+    os.write(1, f"{text}\n".encode())
+
+
+def produce(add: Callable[[int], None]) -> None:
+    """Adds a job for each number of the input."""
+    for number in map(int, sys.stdin):
+        try:
+            add(number)
+            tell(f"accepted {number}")
+        except Exception as error:  # the libraries fail in many ways
+            tell(f"failed {number} {error!r}")
