@@ -17,7 +17,6 @@ type outbox struct {
 	batch     []byte // the frames that are being written; otherwise an empty buffer
 	state     writeState
 	again     bool // Flush was called during a write
-	wantsRoom bool // HasRoom has returned false, and Handler.Room is due
 }
 
 // writeState says who writes the batch.
@@ -147,7 +146,7 @@ func (t *Tunnel) Flush() {
 		if o.state = unfinished; done {
 			o.written()
 		}
-		if !done || o.again || o.wantsRoom {
+		if !done || o.again {
 			t.FlushSoon()
 		}
 	}
@@ -169,21 +168,8 @@ func (t *Tunnel) Queued() int {
 	return t.out.queued()
 }
 
-// HasRoom reports whether less than RoomBytes are queued. If not, it has them written, and
-// Handler.Room will be called unless the tunnel ends first.
-func (t *Tunnel) HasRoom() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.out.queued() < RoomBytes {
-		return true
-	}
-	t.out.wantsRoom = true
-	t.FlushSoon()
-	return false
-}
-
 // writeLoop is the writer's goroutine. It returns when the tunnel has ended, or has to end.
-func (t *Tunnel) writeLoop(room func()) error {
+func (t *Tunnel) writeLoop() error {
 	for {
 		select {
 		case <-t.wake:
@@ -194,9 +180,6 @@ func (t *Tunnel) writeLoop(room func()) error {
 			var err error
 			if more, err = t.writeBatch(); err != nil {
 				return err
-			}
-			if t.roomIsDue() && room != nil {
-				room()
 			}
 		}
 	}
@@ -225,15 +208,4 @@ func (t *Tunnel) writeBatch() (wrote bool, err error) {
 	t.mu.Lock()
 	o.written()
 	return true, err
-}
-
-// roomIsDue reports, once, that there is room after HasRoom has returned false.
-func (t *Tunnel) roomIsDue() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	due := t.out.wantsRoom && t.out.queued() < RoomBytes
-	if due {
-		t.out.wantsRoom = false
-	}
-	return due
 }

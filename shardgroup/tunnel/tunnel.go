@@ -18,8 +18,8 @@
 //
 // # Memory
 //
-// A sender that can wait asks HasRoom first, and is told by Handler.Room when to go on. For those
-// that cannot, the tunnel ends at MaxQueuedBytes. A receiver holds one long message at most.
+// A sender that can wait does so while Queued is above RoomBytes. For those that cannot, the tunnel
+// ends at MaxQueuedBytes. A receiver holds one long message at most.
 //
 // # Silence
 //
@@ -44,7 +44,7 @@ const (
 	FrameBytes      = 64 << 10  // the longest short message, and a part of a long one
 	MaxRequestBytes = 64 << 20  // the longest message of the end that dialed
 	MaxReplyBytes   = 1<<31 - 1 // the longest message of the end that accepted
-	RoomBytes       = 8 << 20   // with this much queued, HasRoom returns false
+	RoomBytes       = 8 << 20   // with this much queued, senders should wait
 	MaxQueuedBytes  = 1 << 30   // with this much queued besides one long message, Send overflows
 
 	looksPerTimeout = 4
@@ -72,9 +72,6 @@ type Handler struct {
 	Message func(kind byte, body []byte) error
 	// Drained, if set, is called after the last of the messages that have arrived together.
 	Drained func()
-	// Room, if set, is called when there is room again after HasRoom has returned false. It runs in
-	// the writer's goroutine, possibly beside the other two.
-	Room func()
 }
 
 // Tunnel is one end of a tunnel. Its methods may be called from any goroutine.
@@ -108,7 +105,7 @@ func (t *Tunnel) Peer() bus.Identity { return t.conn.Peer() }
 // It must be called once.
 func (t *Tunnel) Run(h Handler) error {
 	var helpers sync.WaitGroup
-	helpers.Go(func() { t.end(t.writeLoop(h.Room)) })
+	helpers.Go(func() { t.end(t.writeLoop()) })
 	helpers.Go(func() { t.end(t.watch()) })
 	t.end(t.readLoop(h))
 	helpers.Wait()

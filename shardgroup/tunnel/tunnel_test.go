@@ -281,12 +281,12 @@ func TestHandlerEndsTunnel(t *testing.T) {
 	})
 }
 
-// A sender that asks HasRoom gets everything to a slow reader, and its queue stays short.
+// A sender that waits for room gets everything to a slow reader, and its queue stays short.
 func TestSlowReader(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ *memnet.Net, a, b *end) {
 		const count, size = 500, 50_000
-		room, last := make(chan struct{}, 1), make(chan struct{})
-		a.run(t, Handler{Room: func() { room <- struct{}{} }})
+		last := make(chan struct{})
+		a.run(t, Handler{})
 		got := 0
 		b.run(t, Handler{Message: func(kind byte, _ []byte) error {
 			if time.Sleep(timeout / 10); kind != byte(got) {
@@ -299,12 +299,9 @@ func TestSlowReader(t *testing.T) {
 		}})
 		body, waits := pattern(size), 0
 		for i := range count {
-			for ; !a.HasRoom(); waits++ {
-				select {
-				case <-room:
-				case err := <-a.ended:
-					t.Fatal(err)
-				}
+			for ; a.Queued() >= RoomBytes; waits++ {
+				a.Flush()
+				time.Sleep(timeout / 10)
 			}
 			if check(t, a.Send(byte(i), body)); a.Queued() > RoomBytes+size+FrameBytes {
 				t.Fatalf("%d bytes are queued", a.Queued())
