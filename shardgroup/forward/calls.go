@@ -16,8 +16,8 @@ import (
 // maxCalls is how many handlers run for one link. Further calls are repeated after a pause.
 const maxCalls = 1 << 14
 
-// ErrAgain is returned by a handler that wants to be called again, at whichever member leads then.
-var ErrAgain = errors.New("forward: call again")
+// errAgain is returned by a handler that wants to be called again, at whichever member leads then.
+var errAgain = errors.New("forward: call again")
 
 // Errors of Call and Watch. Their texts are for clients.
 var (
@@ -63,7 +63,7 @@ func (p *Proxy) Call(
 }
 
 // repeat calls try with the link to the group that where names, until it returns other than
-// ErrAgain.
+// errAgain.
 func (p *Proxy) repeat(
 	ctx context.Context, where func(*slotmap.Map) (slotmap.GroupID, error), try func(*link) error,
 ) error {
@@ -81,7 +81,7 @@ func (p *Proxy) repeat(
 		l, linked := p.linkTo(group), p.linked
 		p.mu.Unlock()
 		if l != nil {
-			if err := try(l); err != ErrAgain {
+			if err := try(l); err != errAgain {
 				return err
 			}
 			if time.Since(began) > pollLimit { // the handler has waited, as that of WAIT does
@@ -101,7 +101,7 @@ func (p *Proxy) repeat(
 	return errNoMaster
 }
 
-// call runs a handler at the link's leader. It returns ErrAgain if the link ends.
+// call runs a handler at the link's leader. It returns errAgain if the link ends.
 func (l *link) call(ctx context.Context, name string, body []byte) ([]byte, error) {
 	answered := make(chan answer, 1)
 	s := l.proxy.beginPass()
@@ -123,7 +123,7 @@ func (l *link) call(ctx context.Context, name string, body []byte) ([]byte, erro
 		case answerOK:
 			return a.body, nil
 		case answerAgain:
-			return nil, ErrAgain
+			return nil, errAgain
 		}
 		return nil, errors.New(string(a.body))
 	case <-ctx.Done():
@@ -171,7 +171,7 @@ func (s *session) takeCall(d *decoder) (run func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.calls) >= maxCalls {
-		return func() { s.answer(number, nil, ErrAgain) }
+		return func() { s.answer(number, nil, errAgain) }
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
 	s.calls[number] = cancel
@@ -181,7 +181,7 @@ func (s *session) takeCall(d *decoder) (run func()) {
 			result, err = h.(handler)(ctx, s, body)
 		}
 		if ctx.Err() != nil {
-			err = ErrAgain
+			err = errAgain
 		}
 		s.cancelCall(number)
 		s.answer(number, result, err)
@@ -200,7 +200,7 @@ func (s *session) cancelCall(number uint64) {
 func (s *session) answer(number uint64, body []byte, err error) {
 	var status uint64 = answerOK
 	switch {
-	case errors.Is(err, ErrAgain):
+	case errors.Is(err, errAgain):
 		status, body = answerAgain, nil
 	case err != nil:
 		status, body = answerError, []byte(err.Error())

@@ -17,7 +17,8 @@ const methodLeads = "forward.leads"
 const (
 	pollLimit    = 250 * time.Millisecond
 	pollInterval = 2 * time.Millisecond
-	// searchLimit is how long a search asks the members that the map had at its start.
+	// searchLimit is how long a search asks the members that the map had at its start, unless the
+	// node time-out is longer.
 	searchLimit = 4 * pollLimit
 )
 
@@ -30,8 +31,8 @@ func (a leader) after(b leader) bool {
 	return a.generation > b.generation || a.generation == b.generation && a.term > b.term
 }
 
-// findLeader asks all members of a group at once, and returns the first that leads later than
-// before.
+// findLeader asks all members of a group at once, and returns the first that says it leads in a
+// later generation or term than the leader before.
 func (p *Proxy) findLeader(
 	ctx context.Context, group slotmap.GroupID, before leader,
 ) (*slotmap.Node, error) {

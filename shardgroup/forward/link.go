@@ -26,6 +26,8 @@ const (
 	tickInterval = 100 * time.Millisecond
 	// silenceTicks is after how many intervals without kindTold a proxy looks for a later leader.
 	silenceTicks = 3
+	// laterLeaderLimit is how long it looks, before it sweeps the link's jobs again.
+	laterLeaderLimit = 2 * pollLimit
 )
 
 // Why links end.
@@ -256,7 +258,7 @@ func (l *link) watch() {
 		if !silent {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(l.ctx, 2*pollLimit)
+		ctx, cancel := context.WithTimeout(l.ctx, laterLeaderLimit)
 		_, err := l.proxy.findLeader(ctx, l.group, from)
 		if cancel(); err == nil {
 			l.end(errLaterLeader)

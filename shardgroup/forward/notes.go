@@ -22,6 +22,8 @@ const (
 	// maxCallsBytes bounds the notes of the calls that the scripts of one piece make. Further calls
 	// are neither counted nor shown.
 	maxCallsBytes = 64 << 10
+	// maxNotesBytes bounds them with the last call, which is left out if it exceeds this.
+	maxNotesBytes = 2 * maxCallsBytes
 	// maxCallArgBytes is where an argument of such a call is cut.
 	maxCallArgBytes = 1 << 10
 )
@@ -51,7 +53,7 @@ func (p *piece) noteCall(at position, c *fsm.Called) {
 	b := appendString(appendNumbers(appendNote(p.notes, noteCall, at), bit(c.Refused, 1)), name)
 	b = appendNumbers(b, uint64(c.Database), uint64(len(c.Args)))
 	for _, a := range c.Args {
-		if b = appendString(b, a[:min(len(a), maxCallArgBytes)]); len(b) > 2*maxCallsBytes {
+		if b = appendString(b, a[:min(len(a), maxCallArgBytes)]); len(b) > maxNotesBytes {
 			return
 		}
 	}

@@ -12,10 +12,13 @@ import (
 	"github.com/redoubtdb/redoubt/shardgroup/tunnel"
 )
 
-// maxKeptOps bounds the ops, and a quarter of the arguments, of a piece that is used again.
-const maxKeptOps = 256
+// A piece with room for more ops or arguments than these is not used again.
+const (
+	maxKeptOps  = 256
+	maxKeptArgs = 1024
+)
 
-// piece is a piece at the leader.
+// piece is the ops of a job that a proxy has sent at once, as the leader has them.
 type piece struct {
 	session *session
 	number  uint64
@@ -48,7 +51,7 @@ func newPiece() *piece {
 // recycle keeps the memory of a piece that the group has answered.
 func (p *piece) recycle() {
 	r := &p.request
-	if cap(r.Ops) > maxKeptOps || cap(p.args) > 4*maxKeptOps || p.waiter != nil {
+	if cap(r.Ops) > maxKeptOps || cap(p.args) > maxKeptArgs || p.waiter != nil {
 		return
 	}
 	r.Reset()

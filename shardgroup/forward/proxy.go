@@ -207,6 +207,7 @@ var passes = sync.Pool{New: func() any { return &pass{} }}
 // keptBytes is the largest buffer that a pool keeps.
 const keptBytes = 64 << 10
 
+// reusable returns a buffer emptied, or nil if it is too large to keep.
 func reusable(b []byte) []byte {
 	if cap(b) > keptBytes {
 		return nil

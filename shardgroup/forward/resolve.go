@@ -19,7 +19,7 @@ func serveResolve(ctx context.Context, s *session, body []byte) ([]byte, error) 
 	}
 	r, err := s.group.Resolve(ctx, generation, id, index)
 	if err != nil {
-		return nil, ErrAgain
+		return nil, errAgain
 	}
 	return appendResolution(nil, r), nil
 }

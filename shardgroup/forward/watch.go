@@ -97,7 +97,7 @@ func serveWatch(ctx context.Context, s *session, body []byte) ([]byte, error) {
 		w.absent = nil
 	}
 	if errors.Is(err, shardgroup.ErrNotRun) {
-		return nil, ErrAgain
+		return nil, errAgain
 	} else if err != nil {
 		return nil, err
 	}
