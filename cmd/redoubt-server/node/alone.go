@@ -50,17 +50,14 @@ func (n *Node) takeAllSlots() error {
 }
 
 // unassigned returns the slots without an owner.
-func unassigned(m *slotmap.Map) (free []slotmap.Range) {
+func unassigned(m *slotmap.Map) []slotmap.Range {
+	var free []uint16
 	for slot := range uint16(slotmap.SlotCount) {
-		switch last := len(free) - 1; {
-		case m.Owner(slot) != "":
-		case last >= 0 && free[last].End == slot-1:
-			free[last].End = slot
-		default:
-			free = append(free, slotmap.Range{Start: slot, End: slot})
+		if m.Owner(slot) == "" {
+			free = append(free, slot)
 		}
 	}
-	return free
+	return slotmap.RangesOf(free)
 }
 
 // serveAlone opens the client ports of a node with cluster-enabled no, once it can serve all keys.
