@@ -35,7 +35,7 @@ import (
 // Only the member that has proposed the command knows its client (Waiting). It tells the client
 // when the entry that ends the waiter has been applied here, also if another member leads by then.
 // If the member itself begins the next term, it submits the commands anew instead (TakeWaits).
-// The end of a forwarded command's wait is known to every member (tickets.go).
+// For a forwarded command every member keeps a receipt, and its proxy renews it (tickets.go).
 //
 // An evaluation or a panic undoes changes of waiters as it does changes of keys (keyspace/undo.go).
 // Waiters have their own undo log, of those added and removed (waitersUndo).

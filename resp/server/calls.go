@@ -16,7 +16,8 @@ import (
 // A call goes either to all other nodes, or to the master of one group. Question and answer are
 // JSON, and any call may be repeated. Every node answers, whether it has a standalone port or not.
 //
-//	to all nodes   subscribers (subscribers.go), scripts (scripts_everywhere.go), DEBUG
+//	to all nodes   subscribers (subscribers.go), scripts (scripts_everywhere.go),
+//	               CONFIG SET (configure.go), DEBUG
 //	to a master    key events (events.go), counts of keys (all_keys.go), WAIT (wait_groups.go), DEBUG
 
 // refreshPeriod is how often a node with a standalone port repeats its periodic calls.

@@ -19,6 +19,9 @@ import (
 //  2. Inside MULTI it is queued (multi.go). Otherwise the frontend runs it itself (runFront), or it
 //     becomes an op for the state machine (runData), which is read at once (reads.go) or joins the
 //     connection's request to the group (pipeline.go).
+//
+// The standalone port has fewer checks, and its ops go to the proxy (standalone.go). The Sentinel
+// port has checks and commands of its own (sentinel.go).
 
 // maxKeptKeys is the largest capacity of call.keys that is reused for the next command.
 const maxKeptKeys = 1024

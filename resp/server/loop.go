@@ -31,7 +31,8 @@ import (
 //     stay taken. The callback with the outcome queues each again, and its next turn sends the
 //     replies. A later command that needs the outcome, such as WAIT, stays in the read buffer until
 //     that turn (pipeline.follow). Reads that need a proof of leadership wait in the same way, and
-//     those of a pass share it (requestProofs, reads.go).
+//     those of a pass share it (requestProofs, reads.go). The requests of standalone ports go to
+//     the proxy instead, also together (standalone.go).
 //  4. Code that may block or take long calls Conn.yieldLoop first: long reads, read-only scripts,
 //     EXEC, most commands of the frontend, a write to a client that does not read. Another
 //     goroutine then becomes the worker, and this one finishes the connection's turn. So the code

@@ -31,7 +31,8 @@ const errWriteTooLarge = "ERR command is too large: a write must fit into one en
 // Commands are added while they are read (add, answer). The request is run when the client has sent
 // no more, when it is full, or when a command needs what the ones before it do: begin prepares it,
 // propose gives it to the group and waits, conclude answers it. The event loop does not call
-// propose, but submits the requests of many connections at once (loop.go).
+// propose, but submits the requests of many connections at once (loop.go). On a standalone port
+// reads are gathered too, and the request goes to the proxy (standalone.go).
 //
 // Commands of the frontend that stand between those of the state machine, be it in the pipeline or
 // in a transaction, run when the request is answered: the state machine has noted where each of

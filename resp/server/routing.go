@@ -17,6 +17,7 @@ import (
 // here if this node leads that group, or is a replica of it and the client may read from one;
 // otherwise the client is told where to go (route). An op that the group then refuses is routed
 // again (redirect). During a failover or a slot's hand-over the command waits first (handover.go).
+// On a standalone port the proxy routes instead (standalone.go).
 
 // asker is what routing needs to know of a client.
 type asker struct {

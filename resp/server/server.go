@@ -17,7 +17,7 @@
 // chooses who runs it, routing.go says whether it runs on this node, pipeline.go gathers writes and
 // the commands after them into one request, reads.go answers what is only read. output.go tells how
 // replies and all else get to the client, waiting.go what becomes of commands that wait, and
-// standalone.go what differs on the standalone port.
+// standalone.go and sentinel.go what differs on those ports.
 package server
 
 import (

@@ -218,6 +218,11 @@ func (s *Server) sendNoticeSoon() {
 	}()
 }
 
+// What the subscribers of a standalone port need from other nodes.
+//
+// Published messages come to every node. Key events and the messages of shard channels come only to
+// nodes that ask for them, so this node counts the clients that need either.
+
 // hearing is what a client of a standalone port needs from other nodes for its subscriptions. It
 // is kept until the client has none left.
 type hearing struct {
