@@ -14,40 +14,6 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// forwarded returns a host's counter of INFO forwarding.
-func forwarded(c *sim.Cluster, host int, name string) int {
-	n, _ := strconv.Atoi(c.Info(host, "forward_"+name, "INFO", "forwarding"))
-	return n
-}
-
-// leaderOf waits until a host other than but leads the group of a key.
-func leaderOf(t *testing.T, c *sim.Cluster, key string, but int) (host int) {
-	t.Helper()
-	simtest.Await(t, "a new master", func() bool {
-		for _, host = range c.Running() {
-			group := c.Node(host).Map().Owner(slotmap.KeySlot([]byte(key)))
-			if host != but && c.LeadsGroup(host, group) {
-				return true
-			}
-		}
-		return false
-	})
-	return host
-}
-
-// moveSlot migrates the slot of a key from one master to another, and waits until that serves it.
-func moveSlot(t *testing.T, c *sim.Cluster, key string, from, to int) {
-	t.Helper()
-	slot := slotmap.KeySlot([]byte(key))
-	if err := c.Reshard(slot, from, to, simtest.Always); err != nil {
-		t.Fatal(err)
-	}
-	simtest.Await(t, "the slot's hand-over", func() bool {
-		return c.Node(from).Map().Owner(slot) == sim.GroupOf(c, to) &&
-			c.Call(to, "EXISTS", key).Err == nil
-	})
-}
-
 // countExactly has clients of a host count keys up in pipelines of INCR, GET, a script and a
 // transaction, and compares each reply. stop returns the longest time that a pipeline has taken.
 func countExactly(
@@ -92,17 +58,6 @@ func countExactly(
 	}
 	t.Cleanup(func() { stop() })
 	return stop
-}
-
-// delayAll gives every link a latency, so that faults meet requests on their way.
-func delayAll(c *sim.Cluster, d time.Duration) {
-	for i := range c.Hosts {
-		for j := range c.Hosts {
-			if i != j {
-				c.Net.Delay(c.Name(i), c.Name(j), d)
-			}
-		}
-	}
 }
 
 // Pipelines over three groups get their exact replies and no error, while tunnels break, replies

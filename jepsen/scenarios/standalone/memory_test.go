@@ -36,14 +36,6 @@ func grewAtMost(t *testing.T, before, limit int) {
 	}
 }
 
-// send sends a command so many times in one piece, and reads no reply.
-func (p plain) send(times int, words ...string) {
-	p.t.Helper()
-	if r := p.Send(bytes.Repeat(client.AppendCommand(nil, words...), times), patience); r.Err != nil {
-		p.t.Fatal(r.Err)
-	}
-}
-
 // A client asks for 400 MiB and reads nothing. Other clients of its node are answered as quickly as
 // before, and its output limit bounds the memory.
 func TestClientThatDoesNotReadDelaysNobody(t *testing.T) {

@@ -10,39 +10,6 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 )
 
-// onClusterPort connects to a host's cluster port.
-func onClusterPort(t *testing.T, c *sim.Cluster, host int) plain {
-	t.Helper()
-	return plain{simtest.ConnectTo(t, c, host), t}
-}
-
-// hears fails the test unless the next replies or messages are these.
-func (p plain) hears(messages ...string) {
-	p.t.Helper()
-	for _, want := range messages {
-		if got := p.next(); got != want {
-			p.t.Errorf("heard %.200s, want %.200s", got, want)
-			return
-		}
-	}
-}
-
-// hearsNothing fails the test if a subscriber gets a message within a second.
-func (p plain) hearsNothing() {
-	p.t.Helper()
-	time.Sleep(time.Second)
-	p.gets("[pong ]", "PING")
-}
-
-// takesAtMost fails the test if f takes longer.
-func takesAtMost(t *testing.T, limit time.Duration, f func()) {
-	t.Helper()
-	began := time.Now()
-	if f(); time.Since(began) > limit {
-		t.Errorf("it has taken %v, more than %v", time.Since(began), limit)
-	}
-}
-
 func TestSubscribersOfAllNodesCount(t *testing.T) {
 	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
 		p, a, b := connect(t, c, 3), connect(t, c, 1), connect(t, c, 5)

@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"bytes"
 	"fmt"
 	"strconv"
 	"strings"
@@ -57,6 +58,12 @@ func connect(t *testing.T, c *sim.Cluster, host int) plain {
 	return plain{conn, t}
 }
 
+// onClusterPort connects to a host's cluster port.
+func onClusterPort(t *testing.T, c *sim.Cluster, host int) plain {
+	t.Helper()
+	return plain{simtest.ConnectTo(t, c, host), t}
+}
+
 // show writes a reply as scenarios compare it: OK, 3, nil, [a [b nil]], or -ERR and so on.
 func show(r client.Reply) string {
 	switch elements := r.Value.Array(); {
@@ -101,17 +108,50 @@ func (p plain) refused(text string, words ...string) {
 	}
 }
 
+// send sends a command so many times in one piece, and reads no reply.
+func (p plain) send(times int, words ...string) {
+	p.t.Helper()
+	if r := p.Send(bytes.Repeat(client.AppendCommand(nil, words...), times), patience); r.Err != nil {
+		p.t.Fatal(r.Err)
+	}
+}
+
 // begin sends a command, and lets a tenth of a second pass. The reply is left to next.
 func (p plain) begin(words ...string) {
 	p.t.Helper()
-	if r := p.Send(client.AppendCommand(nil, words...), patience); r.Err != nil {
-		p.t.Fatal(r.Err)
-	}
+	p.send(1, words...)
 	time.Sleep(100 * time.Millisecond)
 }
 
 // next waits for a reply, or a message, and shows it.
 func (p plain) next() string { return show(p.Next(patience)) }
+
+// hears fails the test unless the next replies or messages are these.
+func (p plain) hears(messages ...string) {
+	p.t.Helper()
+	for _, want := range messages {
+		if got := p.next(); got != want {
+			p.t.Errorf("heard %.200s, want %.200s", got, want)
+			return
+		}
+	}
+}
+
+// hearsNothing fails the test if a subscriber gets a message within a second.
+func (p plain) hearsNothing() {
+	p.t.Helper()
+	time.Sleep(time.Second)
+	p.gets("[pong ]", "PING")
+}
+
+// takesAtMost fails the test if f takes longer.
+func takesAtMost(t *testing.T, limit time.Duration, f func()) {
+	t.Helper()
+	began := time.Now()
+	if f(); time.Since(began) > limit {
+		t.Errorf("it has taken %v, more than %v", time.Since(began), limit)
+	}
+}
 
 // tunnels returns those from one host to another. There must be one, so a client of the proxy has
 // to have used a key of that leader.
@@ -140,5 +180,50 @@ func loseReplies(t *testing.T, c *sim.Cluster, proxy, leader int) {
 	t.Helper()
 	for _, tunnel := range tunnels(t, c, proxy, leader) {
 		tunnel.Stall(false, true)
+	}
+}
+
+// forwarded returns a host's counter of INFO forwarding.
+func forwarded(c *sim.Cluster, host int, name string) int {
+	n, _ := strconv.Atoi(c.Info(host, "forward_"+name, "INFO", "forwarding"))
+	return n
+}
+
+// leaderOf waits until a host other than but leads the group of a key.
+func leaderOf(t *testing.T, c *sim.Cluster, key string, but int) (host int) {
+	t.Helper()
+	simtest.Await(t, "a new master", func() bool {
+		for _, host = range c.Running() {
+			group := c.Node(host).Map().Owner(slotmap.KeySlot([]byte(key)))
+			if host != but && c.LeadsGroup(host, group) {
+				return true
+			}
+		}
+		return false
+	})
+	return host
+}
+
+// moveSlot migrates the slot of a key from one master to another, and waits until that serves it.
+func moveSlot(t *testing.T, c *sim.Cluster, key string, from, to int) {
+	t.Helper()
+	slot := slotmap.KeySlot([]byte(key))
+	if err := c.Reshard(slot, from, to, simtest.Always); err != nil {
+		t.Fatal(err)
+	}
+	simtest.Await(t, "the slot's hand-over", func() bool {
+		return c.Node(from).Map().Owner(slot) == sim.GroupOf(c, to) &&
+			c.Call(to, "EXISTS", key).Err == nil
+	})
+}
+
+// delayAll gives every link a latency, so that faults meet requests on their way.
+func delayAll(c *sim.Cluster, d time.Duration) {
+	for i := range c.Hosts {
+		for j := range c.Hosts {
+			if i != j {
+				c.Net.Delay(c.Name(i), c.Name(j), d)
+			}
+		}
 	}
 }
