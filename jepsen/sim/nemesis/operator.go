@@ -183,11 +183,14 @@ func (n *Nemesis) contact(in *incident) int {
 	return -1
 }
 
-// lostNodes lists the victims, and the nodes of a map that have left it meanwhile.
+// lostNodes lists the victims, and the nodes of a map that have left it meanwhile. For the whole
+// cluster it adds those that wait to rejoin without their data: nobody may know their addresses.
 func (n *Nemesis) lostNodes(in *incident, m *slotmap.Map) (lost []slotmap.NodeID) {
 	for _, listed := range m.Nodes() {
 		if !slices.ContainsFunc(n.Hosts(), func(h int) bool {
-			return n.c.ID(h) == listed.ID && !n.isLost(h) && (n.c.Node(h) == nil || n.atHome(h))
+			up := n.c.Node(h)
+			return n.c.ID(h) == listed.ID && !n.isLost(h) &&
+				(up == nil || n.atHome(h) && (in.group != nil || up.ServerID() == listed.ServerID()))
 		}) {
 			lost = append(lost, listed.ID)
 		}

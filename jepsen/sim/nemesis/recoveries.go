@@ -14,13 +14,14 @@ import (
 // on. A schedule has one such incident at a time:
 //
 //  1. The nemesis kills the victims at a moment at which other disks have all that was
-// acknowledged.     So the recovery may lose nothing, and all histories are checked as a whole.
-// Writes are excused     only if there is no such moment, if the step does not wait for one, or if
-// the plan says that     it leaves entries out.  2. The operator repeats the commands until they
-// succeed (operator.go). The step may name a     mishap for the first attempt that gets far enough.
-// 3. The victims come back one at a time: together they would be a majority, which acknowledges
-// doomed writes until it reaches a survivor. After a recovery of the whole cluster each has to
-// exit, and rejoins without its data.
+//     acknowledged. So the recovery may lose nothing, and all histories are checked as a whole.
+//     Writes are excused only if there is no such moment, if the step does not wait for one, or if
+//     the plan says that it leaves entries out.
+//  2. The operator repeats the commands until they succeed (operator.go). The step may name a
+//     mishap for the first attempt that gets far enough.
+//  3. The victims come back one at a time: together they would be a majority, which acknowledges
+//     doomed writes until it reaches a survivor. After a recovery of the whole cluster each has to
+//     exit, and rejoins without its data. One that has none left rejoins at once.
 
 // The mishaps of a recovery.
 const (
@@ -75,6 +76,8 @@ type incident struct {
 
 	commands
 
+	formerIDs map[string]bool // the server ids of the map when the victims died
+
 	victims []int     // that have not come back for good
 	back    bool      // the first of them may run
 	last    time.Time // when the latest one came back for good
@@ -114,6 +117,10 @@ func (n *Nemesis) loseMajority(st Step, h int, victims []int) (how string) {
 	m := n.c.Node(h).Map()
 	in := &incident{step: st, host: h, cluster: m.ClusterID, began: time.Now(), victims: victims,
 		mishap: st.What, takeover: st.Kind == KindTakeover}
+	in.formerIDs = make(map[string]bool)
+	for _, listed := range m.Nodes() {
+		in.formerIDs[listed.ServerID()] = true
+	}
 	if st.Kind != KindRecoverAll {
 		in.group = m.GroupOf(n.c.Node(h).Self())
 	}
@@ -282,9 +289,17 @@ func (n *Nemesis) advanceIncident() {
 		if time.Since(in.last) >= returnPause {
 			n.bringBack(in)
 		}
-	case in.group != nil && n.knowsOutcome(in, in.victims[0]):
+	case in.group != nil && n.knowsOutcome(in, in.victims[0]),
+		in.group == nil && n.hasRejoined(in, in.victims[0]):
 		n.release(in.victims[0])
 	}
+}
+
+// hasRejoined reports whether a victim is in the recovered cluster under a new incarnation.
+func (n *Nemesis) hasRejoined(in *incident, victim int) bool {
+	up := n.c.Node(victim)
+	return up != nil && up.Map().ClusterID != in.cluster && up.Map().Succeeds(in.cluster) &&
+		up.Map().ByServerID(up.ServerID()) != nil && !in.formerIDs[up.ServerID()]
 }
 
 // bringBack starts the first victim. Every third one that a successor shuts out has lost its disk.
