@@ -32,6 +32,9 @@ type Op struct {
 	// SingleSlotCalls says that each command that the op's script calls must have its keys in one
 	// slot, even if Slot is ManySlots. It is not logged: such a script is always evaluated.
 	SingleSlotCalls bool
+	// Forwarded says that the client is one of a standalone port, and takes the keys that it is shown
+	// for all keys of the cluster. In an entry the request's ticket says it.
+	Forwarded bool
 
 	// Reads, if it is set, is called before a script reads something, or before any other read runs.
 	// The listener is told of writes when their entry is applied, and by Reads of reads, in the same

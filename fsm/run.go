@@ -38,8 +38,9 @@ type runner struct {
 	reads      func()         // the script's Op.Reads
 	evaluation *Evaluation    // the evaluation that the script belongs to, or nil
 
-	// Of the script: Op.SingleSlotCalls, Op.Calls and Op.Debug.
+	// Of the script: Op.SingleSlotCalls, Op.Forwarded, Op.Calls and Op.Debug.
 	singleSlotCalls bool
+	forwarded       bool
 	calls           func(Called)
 	debug           func(args [][]byte, w *resp.Writer)
 

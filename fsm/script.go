@@ -19,10 +19,14 @@ const (
 	errScriptCrossSlot = "ERR Script attempted to access keys that do not hash to the same slot"
 )
 
+// errScriptElsewhere is errScriptNonLocal for the client of a standalone port.
+const errScriptElsewhere = "ERR Script attempted to access a non local key: it runs at the " +
+	"master of its declared keys. Declare a key, and give all keys of the script the same hash tag"
+
 // runScript runs a script command, and undoes its writes if the script is aborted.
 func (r *runner) runScript(op *Op) {
 	r.script, r.caller, r.singleSlotCalls = op.Spec, op.caller(), op.SingleSlotCalls
-	r.reads, r.calls, r.debug = op.Reads, op.Calls, op.Debug
+	r.reads, r.calls, r.debug, r.forwarded = op.Reads, op.Calls, op.Debug, op.Forwarded
 	defer func() {
 		r.script, r.caller = nil, nil
 		r.reads, r.calls, r.debug = nil, nil, nil
@@ -207,6 +211,8 @@ func (r *runner) bind(spec *command.Spec, args [][]byte) (slot int32, text strin
 		return r.slot, "" // the command reports what is wrong with its arguments
 	}
 	switch {
+	case r.forwarded && allSlots(spec) && !r.m.servesAll():
+		return NoSlot, resp.ErrAllMasters
 	case r.slot == ManySlots:
 		if slot, text = r.served(args); !r.singleSlotCalls && spec.ReadsAnySlot(args) {
 			slot = ManySlots
@@ -246,7 +252,11 @@ func slotsOf(args [][]byte, keys []int) (first int32, several bool) {
 // served here.
 func (r *runner) served(args [][]byte) (slot int32, text string) {
 	for _, at := range r.keys {
-		if !r.m.serves(slotmap.KeySlot(args[at])) {
+		switch {
+		case r.m.serves(slotmap.KeySlot(args[at])):
+		case r.forwarded:
+			return NoSlot, errScriptElsewhere
+		default:
 			return NoSlot, errScriptNonLocal
 		}
 	}

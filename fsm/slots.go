@@ -34,6 +34,9 @@ func (r *runner) eachKey(op *Op, fn func(q *Op, key []byte)) {
 
 // admit reports whether the gates of all of the op's slots let it run.
 func (r *runner) admit(op *Op) (ok bool) {
+	if op.Forwarded && op.needsAllSlots() {
+		return r.m.servesAll()
+	}
 	switch op.Slot {
 	case NoSlot:
 		return true
@@ -51,6 +54,9 @@ func (m *Machine) serves(slot uint16) bool { return m.gates[slot] == GateOwned }
 
 // readsGates reports whether a command over all slots was sent to the owner of one of them.
 func (op *Op) readsGates() bool { return allSlots(op.Spec) && op.Slot >= 0 }
+
+// needsAllSlots reports whether a forwarded op is right only in a group that has all slots.
+func (op *Op) needsAllSlots() bool { return op.touches(allSlots) && (op.isExec() || op.Slot < 0) }
 
 // gate is command.Ctx.Gate.
 func (r *runner) gate(slot uint16) (epoch uint64, open bool) {

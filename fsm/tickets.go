@@ -247,6 +247,7 @@ func (m *Machine) applyOp(r *Request, i int, w *resp.Writer) (ok bool, err error
 	case err != nil:
 		return false, err
 	case reads && asked != nil:
+		asked.Forwarded = op.Forwarded // all members go by the entry
 		return m.runRead(asked, w), nil
 	case reads:
 		return m.repeatRead(op, w), nil
@@ -282,12 +283,13 @@ func (m *Machine) repeatRead(op *Op, w *resp.Writer) bool {
 // runs as a read.
 func (it *items) nextOfTicket() (op *Op, reads bool, err error) {
 	reads = it.takes(itemRead)
-	op, err = it.next()
-	if err == nil && (op.effects || reads && (op.IsWrite() || op.touches(scripting))) {
-		it.fail()
-		err = it.decoder.err()
+	if op, err = it.next(); err != nil {
+		return nil, false, err
 	}
-	return op, reads, err
+	if op.Forwarded = true; op.effects || reads && (op.IsWrite() || op.touches(scripting)) {
+		it.fail()
+	}
+	return op, reads, it.decoder.err()
 }
 
 // skipOps reads ops of a ticketed request that do not run.

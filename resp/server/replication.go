@@ -319,10 +319,6 @@ func (s *Server) writeFile(c *Conn, w io.Writer) error {
 
 // sendData is SYNC. The file's length is not known in advance, so an EOF mark ends it.
 func sendData(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
-	if v := s.routes(); c.standalone && !c.session.noKeys && v.m.Count(v.group) < v.m.Assigned() {
-		w.Error(errSyncPart)
-		return
-	}
 	c.handover.beforeBackup()
 	if !s.syncs.take(c.Context()) {
 		return // the client is gone
@@ -330,6 +326,10 @@ func sendData(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	defer s.syncs.free()
 	if text := c.lostPermission(); text != "" { // the other transfers may have taken days
 		w.Error(text)
+		return
+	}
+	if v := s.routes(); c.standalone && !c.session.noKeys && v.m.Count(v.group) < v.m.Assigned() {
+		w.Error(errSyncPart)
 		return
 	}
 	var random [syncEndMarkBytes / 2]byte

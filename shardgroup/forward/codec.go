@@ -291,7 +291,7 @@ func (d *pieceDecoder) op(op *fsm.Op, at position) {
 		return
 	}
 	op.Slot = int32(d.upTo(slotmap.SlotCount+1)) + fsm.ManySlots
-	op.Database = d.database()
+	op.Database, op.Forwarded = d.database(), true
 	op.Waits, op.NoTouch, op.WatchGates = flags&opWaits != 0, flags&opNoTouch != 0,
 		flags&opWatchGates != 0
 	if flags&(opTimed|opScript) != 0 {

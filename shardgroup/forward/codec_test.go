@@ -102,6 +102,10 @@ func TestPieceArrivesAsSent(t *testing.T) {
 		t.Errorf("number %d, client %d, writer %+v", p.number, got.Client, got.W)
 	}
 	got.Ops[2].Calls = nil
+	for i := range r.Ops {
+		r.Ops[i].Forwarded = true
+	}
+	r.Ops[3].Queue[0].Forwarded, r.Ops[3].Queue[2].Forwarded = true, true
 	if !reflect.DeepEqual(got.Ops, r.Ops) {
 		t.Errorf("got  %+v\nwant %+v", got.Ops, r.Ops)
 	}

@@ -25,9 +25,6 @@ func (s *pass) advance(j *job) {
 			j.cut(s.slots, group)
 			s.forward(j, group)
 			return
-		case problem == "":
-			s.stall(j)
-			return
 		case problem == resp.ErrNoOwner && s.now.Sub(j.since) < min(ownerWait, s.dep.Timeout()):
 			s.later(j, &s.stalled)
 			return
@@ -112,9 +109,8 @@ func find(op *fsm.Op, flag command.Flag) *fsm.Op {
 
 func has(op *fsm.Op, flag command.Flag) bool { return find(op, flag) != nil }
 
-// groupOf returns the group that has to run an op, or else the error for its client. It returns
-// neither if the op has to wait for a newer map. Only here an op is refused for needing several
-// groups.
+// groupOf returns the group that has to run an op, or else the error for its client. Only
+// here an op is refused for needing several groups.
 func groupOf(m *slotmap.Map, op *fsm.Op) (group slotmap.GroupID, problem string) {
 	o := owners{m: m}
 	if op.Slot >= 0 {
@@ -140,10 +136,10 @@ func groupOf(m *slotmap.Map, op *fsm.Op) (group slotmap.GroupID, problem string)
 		return group, ""
 	case several:
 		return "", resp.ErrAllMasters
-	case len(m.Handoffs()) > 0: // it would miss the slots on their way
-		return "", ""
+	case m.Assigned() < slotmap.SlotCount:
+		return "", resp.ErrNoOwner
 	}
-	return group, ""
+	return group, "" // which refuses it unless all its gates are open: the map may be behind
 }
 
 // firstOwner returns the first group that owns slots, and whether there are others.

@@ -95,6 +95,7 @@ func TestScanWithUnassignedSlots(t *testing.T) {
 		if len(seen) != 2 {
 			t.Errorf("found %v", seen)
 		}
+		p.refused("ADDSLOTS", "DBSIZE")
 		simtest.Do(t, c, 0, "CLUSTER", "ADDSLOTS", "0", "5000", "16383")
 	}, "--cluster-require-full-coverage", "no")
 }
@@ -186,4 +187,62 @@ func TestInspectingKeysOfOtherGroups(t *testing.T) {
 			return p.Do("DEBUG", "OBJECT", key).Err != nil
 		})
 	})
+}
+
+// A script must not take the keys of its master for all keys. One on the cluster port may.
+func TestScriptsOnAllKeysOfSeveralGroups(t *testing.T) {
+	const call = "return redis.call(unpack(ARGV))"
+	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
+		p, key := connect(t, c, 3), keyAt(c, 0, "k")
+		p.gets("OK", "SET", key, "1")
+		for _, words := range [][]string{
+			{"KEYS", "*"}, {"DBSIZE"}, {"SCAN", "0"}, {"RANDOMKEY"}, {"FLUSHDB"}, {"FLUSHALL"},
+		} {
+			p.refused("all masters", append([]string{"EVAL", call, "0"}, words...)...)
+			p.refused("all masters", append([]string{"EVAL", call, "1", key}, words...)...)
+		}
+		p.refused("all masters", "EVAL_RO", call, "0", "DBSIZE")
+		p.refused("hash tag", "EVAL", call, "1", key, "GET", keyAt(c, 1, "k"))
+		if got := simtest.Do(t, c, 0, "EVAL", call, "0", "DBSIZE"); got != "1" {
+			t.Errorf("on the cluster port: %s", got)
+		}
+	})
+}
+
+// A command on all keys is on its way to the only master while a second one gets its first slot.
+func TestAllKeysWhileASecondMasterBegins(t *testing.T) {
+	simtest.Simulate(t, 2, 2, func(t *testing.T, c *sim.Cluster) {
+		key := keyAt(c, 0, "k")
+		simtest.Do(t, c, 1, "CLUSTER", "DELSLOTSRANGE", "8192", "16383")
+		simtest.Await(t, "one master has all slots", func() bool {
+			return c.Call(0, "CLUSTER", "ADDSLOTSRANGE", "8192", "16383").Err == nil
+		})
+		p := connect(t, c, 1)
+		p.gets("OK", "SET", key, "1")
+		for _, words := range [][]string{{"KEYS", "*"}, {"DBSIZE"}, {"FLUSHALL"}} {
+			simtest.Await(t, "the key is counted", func() bool { return show(p.Do("DBSIZE")) == "1" })
+			tunnel := tunnels(t, c, 1, 0)[0]
+			tunnel.Stall(true, false)
+			p.begin(words...)
+			moveSlot(t, c, key, 0, 1)
+			tunnel.Stall(false, false)
+			if got := p.next(); !strings.Contains(got, "all masters") {
+				t.Errorf("%v: got %s", words, got)
+			}
+			p.gets("1", "GET", key)
+			moveSlot(t, c, key, 1, 0)
+		}
+
+		// SYNC waits for a move that was announced.
+		slot, backup := strconv.Itoa(int(slotmap.KeySlot([]byte(key)))), connect(t, c, 0)
+		simtest.Await(t, "the key is counted", func() bool { return show(backup.Do("DBSIZE")) == "1" })
+		simtest.Do(t, c, 1, "CLUSTER", "SETSLOT", slot, "IMPORTING", string(c.ID(0)))
+		simtest.Do(t, c, 0, "CLUSTER", "SETSLOT", slot, "MIGRATING", string(c.ID(1)))
+		host, port, _ := strings.Cut(c.Addr(1), ":")
+		simtest.Do(t, c, 0, "MIGRATE", host, port, key, "0", "60000")
+		backup.begin("SYNC")
+		if got := backup.next(); !strings.Contains(got, "does not have all keys") {
+			t.Errorf("SYNC: got %.100s", got)
+		}
+	}, sim.Standalone()...)
 }
