@@ -125,9 +125,10 @@ const (
 // Errors of a standalone port. The command did not run.
 const (
 	ErrSeveralMasters = "CROSSSLOT The keys of this command are on several masters. Give keys " +
-		"that are used together the same hash tag, as in {user1}:name and {user1}:mail"
+		"that are used together the same hash tag, as in {user1}:name and {user1}:mail, " +
+		"or use a cluster with one master"
 	ErrAllMasters = "CROSSSLOT This command needs all masters at once, which no hash tag can " +
-		"avoid. Use SCAN, or send it to the cluster port of each master"
+		"avoid. Use SCAN, send it to the cluster port of each master, or use a cluster with one master"
 	ErrNoMaster = "NOTRUN no master was reached within standalone-timeout; this command did " +
 		"not run and may be sent again"
 	ErrNoOwner   = "NOTRUN no master owns the hash slot of this key; see CLUSTER ADDSLOTS"

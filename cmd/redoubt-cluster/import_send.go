@@ -104,7 +104,7 @@ func (a *access) slots(ctx context.Context, addr string) (
 	}
 	defer c.Close()
 	reply, err := c.Ask("CLUSTER", "SLOTS")
-	if err != nil && strings.Contains(err.Error(), "cluster support disabled") {
+	if fromStandalonePort(err) {
 		for slot := range owners { // a standalone port takes all keys
 			owners[slot] = addr
 		}

@@ -49,6 +49,9 @@ func (r *recovery) ask(addr, id string, words ...string) (string, error) {
 // members returns the nodes that r.entry lists.
 func (r *recovery) members() ([]member, error) {
 	text, err := r.ask(r.entry, "", "CLUSTER", "NODES")
+	if fromStandalonePort(err) {
+		return nil, fmt.Errorf("%s is a standalone port: give --addr a node's cluster port", r.entry)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,9 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 )
 
 // Besides its cluster port each node gets a standalone port, and a Sentinel port. Both lie at a
@@ -43,6 +45,11 @@ func (s *settings) standaloneArgs(i int) (args []string, err error) {
 	return args, nil
 }
 
+// fromStandalonePort reports whether err is a standalone port's answer to a CLUSTER command.
+func fromStandalonePort(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "cluster support disabled")
+}
+
 // printStandalone tells where clients without cluster support connect. It asks the first node,
 // which may have been running with other directives.
 func (s *settings) printStandalone() {
@@ -59,6 +66,10 @@ func (s *settings) printStandalone() {
 	}
 	if p := port(s.standaloneDirective()); p != "" {
 		fmt.Printf("  any client  %s://127.0.0.1:%s, or redis-cli %s-p %s\n", scheme, p, s.redisCLI(), p)
+		all, _ := members(s)
+		if len(slices.DeleteFunc(all, func(m member) bool { return len(m.slots) == 0 })) > 1 {
+			fmt.Println("              job queues need one master: -masters 1 -replicas 2, in a new -dir")
+		}
 	}
 	if p := port("sentinel-port"); p != "" {
 		fmt.Printf("  Sentinel    127.0.0.1:%s, with the master name mymaster\n", p)

@@ -159,7 +159,8 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	// Tools that start servers in containers wait for these words of redis-server.
 	log.Info("* Ready to accept connections", "version", config.Version,
 		"port", cfg.Network.Port, "tls-port", cfg.TLS.Port,
-		"standalone-port", cfg.Standalone.Port, "id", n.Self())
+		"standalone-port", cfg.Standalone.Port, "standalone-tls-port", cfg.Standalone.TLSPort,
+		"sentinel-port", cfg.Standalone.SentinelPort, "id", n.Self())
 	notifySystemd(log, stateReady)
 	select {
 	case s := <-signals.started():

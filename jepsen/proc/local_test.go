@@ -62,7 +62,7 @@ func oneCommand(t *testing.T, server string) {
 	run("up", "Forming a cluster of 3 masters with 1 replica each",
 		"redis-cli -c -p "+strconv.Itoa(base), "redis-cli --cluster check",
 		"redis://"+local(base+standalonePortOffset), local(base+sentinelPortOffset),
-		fmt.Sprintf("down -port %d -dir %s", base, data))
+		"job queues need one master", fmt.Sprintf("down -port %d -dir %s", base, data))
 	cli(t, c, []string{"--cluster", "check", local(base + 5)},
 		agreed, covered, "1 additional replica(s)")
 	for _, key := range []string{"a", "b", "c"} {

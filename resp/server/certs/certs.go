@@ -25,7 +25,7 @@ import (
 
 // Errors of TLS directives that do not go together.
 var (
-	errNoCertificate = errors.New("tls-port needs tls-cert-file and tls-key-file")
+	errNoCertificate = errors.New("a TLS port needs tls-cert-file and tls-key-file")
 	errNoAuthorities = errors.New("tls-ca-cert-file or tls-ca-cert-dir must say who signs " +
 		"clients' certificates, unless tls-auth-clients is no")
 	errNoTargetAuthorities = errors.New("with tls-cluster, tls-ca-cert-file or tls-ca-cert-dir " +

@@ -27,16 +27,21 @@ const (
 
 // Reasons why a line of a configuration is refused.
 const (
-	errQuotes          = refusal("Unbalanced quotes in configuration line")
-	errDirective       = refusal("Bad directive or wrong number of arguments")
-	errModuleValue     = refusal("Module config specified without value")
-	errModule          = refusal("Modules can't be loaded: this server has no module interface")
-	errSentinel        = refusal("sentinel directive while not in sentinel mode")
-	errReplicaOf       = refusal("replicaof directive not allowed in cluster mode")
-	errLoneSentinel    = refusal("sentinel-port needs standalone-port or standalone-tls-port")
-	errAloneStandalone = refusal("with cluster-enabled no, port and tls-port are the standalone ports")
-	errIncludeDepth    = refusal("Too many nested include directives")
-	errNamedClass      = refusal("Classes like [:digit:] are not supported: use a range like [0-9]")
+	errQuotes       = refusal("Unbalanced quotes in configuration line")
+	errDirective    = refusal("Bad directive or wrong number of arguments")
+	errModuleValue  = refusal("Module config specified without value")
+	errModule       = refusal("Modules can't be loaded: this server has no module interface")
+	errReplicaOf    = refusal("replicaof directive not allowed in cluster mode")
+	errLoneSentinel = refusal("sentinel-port needs standalone-port or standalone-tls-port")
+	errIncludeDepth = refusal("Too many nested include directives")
+	errNamedClass   = refusal("Classes like [:digit:] are not supported: use a range like [0-9]")
+
+	errSentinel = refusal("sentinel directive while not in sentinel mode: " +
+		"run no Sentinels, and give each node a sentinel-port instead")
+	errAloneReplicaOf = refusal("replicaof is not supported: replicas are nodes of a cluster, " +
+		"with a standalone-port in place of cluster-enabled no, and join by CLUSTER REPLICATE")
+	errAloneStandalone = refusal("with cluster-enabled no, port and tls-port are the standalone " +
+		"ports: remove it for a node of a cluster, or else standalone-port and standalone-tls-port")
 )
 
 // FileError is returned by Parse when the configuration is unusable. Its text is what redis-server

@@ -43,6 +43,9 @@ func (l *loader) loadAll(line commandLine) error {
 		return err
 	}
 	if v, _ := l.config.Value("replicaof"); v != "" {
+		if !l.config.bool("cluster-enabled") {
+			return &FileError{Reason: errAloneReplicaOf.Error()}
+		}
 		return &FileError{Reason: errReplicaOf.Error()}
 	}
 	if err := l.absoluteDir(); err != nil {

@@ -54,7 +54,7 @@ var meanings = map[string]string{
 
 	"sentinel-master-names": "the names that `SENTINEL MASTERS` lists and `+switch-master` announces",
 
-	"sentinel-port":       "where the node [answers as a Sentinel](one-address.md); 0 is none",
+	"sentinel-port":       "where the node [is a Sentinel](one-address.md#sentinel); 0 is none",
 	"standalone-port":     "where the node is [one standalone Redis](one-address.md); 0 is none",
 	"standalone-timeout":  "milliseconds for which a command on that port waits for a master",
 	"standalone-tls-port": "the standalone port with TLS",

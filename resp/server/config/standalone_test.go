@@ -55,6 +55,8 @@ func TestStandaloneRefusals(t *testing.T) {
 		"--tls-port 7000 --standalone-tls-port 7000":  "standalone-tls-port and tls-port",
 		"--standalone-port 7000 --sentinel-port 7000": "sentinel-port and standalone-port",
 		"--cluster-enabled no --standalone-port 7000": "port and tls-port are the standalone ports",
+		"--cluster-enabled no --replicaof a 6379":     "CLUSTER REPLICATE",
+		"--sentinel monitor mymaster a 6379 2":        "give each node a sentinel-port",
 		"--sentinel-port 26379":                       "sentinel-port needs",
 		"--sentinel-master-names a b,c":               "names of letters",
 		"--standalone-timeout 30":                     "between 100 and",
