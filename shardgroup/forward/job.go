@@ -119,7 +119,8 @@ func (j *job) settle(o *outcome) {
 		j.settleWait(o)
 		return
 	case o.Ran == 0:
-		p.again(j, &p.stalled)
+		p.repeated.Add(1)
+		p.stall(j, time.Now())
 		return
 	}
 	if len(o.notes) > 0 {

@@ -14,7 +14,8 @@ import (
 
 // idleProxy has no links and no goroutines: a job that is routed again stays in its list.
 func idleProxy() *Proxy {
-	return &Proxy{dep: Deps{Table: table, Events: &fsm.Events{}}, waits: map[*fsm.Waiting]*job{}}
+	d := Deps{Table: table, Events: &fsm.Events{}, Timeout: func() time.Duration { return time.Hour }}
+	return &Proxy{dep: d, waits: map[*fsm.Waiting]*job{}}
 }
 
 // sentJob returns a job whose piece is all of its ops, and what became of it so far.

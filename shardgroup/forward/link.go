@@ -330,7 +330,7 @@ func (l *link) retire() (doubtful []*job) {
 		if j.writes {
 			doubtful = append(doubtful, j)
 		} else {
-			p.again(j, &p.ready)
+			p.again(j)
 		}
 	}
 	for _, j := range held {

@@ -37,8 +37,8 @@
 //
 // A link carries maxUnansweredBytes of pieces; further jobs are held, and cost only what their
 // clients have sent. A proxy takes every reply at once, so a client that does not read delays no
-// other. The leader cuts a reply at the client's output limit, and begins no read while the tunnel
-// is full.
+// other. The leader cuts a reply at the client's output limit, and neither begins nor answers a
+// slow read while the tunnel is full.
 //
 // # Locks
 //
@@ -327,9 +327,9 @@ func (p *Proxy) later(j *job, list *[]*job) {
 }
 
 // again has a job routed again whose piece certainly did not run, and never will.
-func (p *Proxy) again(j *job, list *[]*job) {
+func (p *Proxy) again(j *job) {
 	p.repeated.Add(1)
-	p.later(j, list)
+	p.later(j, &p.ready)
 }
 
 // sleep waits for d, and reports false if ctx ends first.

@@ -145,17 +145,39 @@ func (s *session) readSlowly(p *piece) {
 
 func (s *session) readLoop() {
 	for p := s.nextSlow(); p != nil; p = s.nextSlow() {
-		for s.room() <= 0 {
-			if !sleep(s.ctx, minRetryPause) {
-				return
-			}
+		if !s.awaitRoom() {
+			return
 		}
 		ticket, _ := s.group.Ticket()
 		p.readAll()
-		p.answerReads(p.ran > 0 && (s.group.Proved(s.log.Term, ticket) ||
+		s.answerInTurn(p, p.ran > 0 && (s.group.Proved(s.log.Term, ticket) ||
 			s.group.AwaitProof(s.ctx, s.log.Term, ticket)))
+	}
+}
+
+// awaitRoom reports false if the session ends first.
+func (s *session) awaitRoom() bool {
+	for s.room() <= 0 {
+		if !sleep(s.ctx, minRetryPause) {
+			return false
+		}
+	}
+	return true
+}
+
+// answerInTurn sends the outcome of slow reads when the tunnel has room. All goroutines may have
+// found room before they read, and their replies together could overflow it.
+func (s *session) answerInTurn(p *piece, proved bool) {
+	select {
+	case s.turn <- struct{}{}:
+	case <-s.ctx.Done():
+		return
+	}
+	if s.awaitRoom() {
+		p.answerReads(proved)
 		s.flush()
 	}
+	<-s.turn
 }
 
 // nextSlow returns nil if the goroutine is to end.

@@ -83,7 +83,7 @@ func (j *job) settleBy(receipts []*fsm.Receipt, complete bool) {
 		}
 	}
 	if complete || j.onlyReads() {
-		j.proxy.again(j, &j.proxy.ready)
+		j.proxy.again(j)
 		return
 	}
 	j.giveUpUnknown()

@@ -51,19 +51,19 @@ func (s *pass) forward(j *job, group slotmap.GroupID) {
 	case withdrawn:
 		j.endWait(how, nil)
 	case l == nil:
-		s.stall(j)
+		s.stall(j, s.now)
 	case !fits:
 		j.giveUp(resp.ErrTooLarge)
 	}
 }
 
 // stall has a job tried again after a pause, unless its time is over.
-func (s *pass) stall(j *job) {
-	if s.now.Sub(j.since) >= s.dep.Timeout() {
+func (p *Proxy) stall(j *job, now time.Time) {
+	if now.Sub(j.since) >= p.dep.Timeout() {
 		j.giveUp(resp.ErrNoMaster)
 		return
 	}
-	s.later(j, &s.stalled)
+	p.later(j, &p.stalled)
 }
 
 // cut sets the end of the piece that begins at j.next and goes to a group. A piece is either reads

@@ -31,6 +31,7 @@ type session struct {
 	cancel   context.CancelFunc
 	running  sync.WaitGroup // calls, slow reads and long writes
 	unproved atomic.Int64   // bytes of replies that wait for a proof
+	turn     chan struct{}  // capacity 1; full while a slow read is being answered
 
 	findCaller func(name, rules []byte) command.Caller // s.caller, which would allocate at each use
 
@@ -76,7 +77,7 @@ func (p *Proxy) openSession(ctx context.Context, t *tunnel.Tunnel, l *link) (*se
 		return nil, err
 	}
 	s := &session{
-		proxy: p, group: g, log: log, tunnel: t, link: l,
+		proxy: p, group: g, log: log, tunnel: t, link: l, turn: make(chan struct{}, 1),
 		waiters: map[uint64]*waiter{}, dismissed: map[uint64]bool{}, watches: map[uint64]watch{},
 		calls: map[uint64]context.CancelFunc{}, callers: map[[2]string]command.Caller{},
 	}

@@ -108,7 +108,7 @@ func (j *job) settleWait(o *outcome) {
 		j.take(o, j.end)
 	default:
 		j.since = time.Now()
-		p.again(j, &p.ready)
+		p.again(j)
 	}
 }
 

@@ -319,6 +319,34 @@ func TestTimeOutSaysWhatMayHaveRun(t *testing.T) {
 	}, "--standalone-timeout", "5000")
 }
 
+// A master that is reached, but has released the slot, does not keep clients beyond
+// standalone-timeout either.
+func TestTimeOutWhileASlotIsBetweenMasters(t *testing.T) {
+	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
+		key, p := keyAt(c, 0, "k"), connect(t, c, 5)
+		slot := slotmap.KeySlot([]byte(key))
+		p.must("SET", key, "1")
+		delayAll(c, 5*time.Millisecond)
+		simtest.Do(t, c, 0, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", strconv.Itoa(int(slot)),
+			strconv.Itoa(int(slot)), "NODE", string(c.ID(1)))
+		for end := time.Now().Add(10 * time.Second); c.Node(0).Serves(slot); {
+			if time.Sleep(time.Millisecond); time.Now().After(end) {
+				t.Fatal("the slot is not released")
+			}
+		}
+		for _, host := range []int{1, 2, 4} {
+			c.Isolate(host)
+		}
+		for _, words := range [][]string{{"GET", key}, {"BLPOP", key, "0"}} {
+			began := time.Now()
+			p.refused("NOTRUN", words...)
+			if took := time.Since(began); took < time.Second || took > 1100*time.Millisecond {
+				t.Errorf("%s has taken %v", words[0], took)
+			}
+		}
+	}, "--standalone-timeout", "1000")
+}
+
 // A data group fails over, and its proxies follow, while the metadata group has no majority.
 func TestFailoverWithoutMetadata(t *testing.T) {
 	simtest.Simulate(t, 9, 3, func(t *testing.T, c *sim.Cluster) {

@@ -11,6 +11,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 	"github.com/redoubtdb/redoubt/resp/client"
+	"github.com/redoubtdb/redoubt/shardgroup/tunnel"
 )
 
 // All nodes and clients of a simulated cluster share one heap. So these tests bound the sum, with
@@ -101,6 +102,28 @@ func TestRepliesDoNotPileUpBehindASlowLink(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Replies that are made at the same time exceed what a tunnel may queue. They wait for their turn:
+// otherwise the tunnel would end, and the reads would be sent again for ever.
+func TestLargeRepliesDoNotEndTheTunnel(t *testing.T) {
+	oneGroup(t, func(t *testing.T, c *sim.Cluster) {
+		const clients = 32 // as many slow reads run at once
+		p := connect(t, c, 1)
+		p.must("SETRANGE", "large", strconv.Itoa(tunnel.MaxQueuedBytes/(clients-4)), "x")
+		delayAll(c, time.Millisecond)
+		for range clients {
+			connect(t, c, 1).send(1, "GET", "large")
+		}
+		c.Net.Narrow(c.Name(0), c.Name(1), 200*mib)
+		time.Sleep(500 * time.Millisecond)
+		if n := forwarded(c, 1, "repeated"); n != 0 {
+			t.Errorf("%d reads were sent again", n)
+		}
+		c.Kill(1) // it need not fetch them all
+		c.Net.Narrow(c.Name(0), c.Name(1), 0)
+		simtest.Start(t, c, 1)
+	})
 }
 
 // Clients write without a pause while their node reaches no master. It stops reading from them.
