@@ -2,6 +2,7 @@ package forward
 
 import (
 	"bytes"
+	"context"
 	"reflect"
 	"slices"
 	"strings"
@@ -63,6 +64,10 @@ type user struct {
 func (u user) Name() string  { return u.name }
 func (u user) Rules() string { return u.rules }
 
+func findUser(name, rules []byte) command.Caller {
+	return user{name: string(name), rules: string(rules)}
+}
+
 type frontend struct{ Frontend }
 
 func (frontend) DebugInScript([][]byte, *resp.Writer) {}
@@ -70,10 +75,7 @@ func (frontend) DebugInScript([][]byte, *resp.Writer) {}
 func decodePiece(message []byte) (*piece, error) {
 	p := newPiece()
 	d := pieceDecoder{decoder: decoder{rest: message}, piece: p, table: table,
-		frontend: func() Frontend { return frontend{} },
-		caller: func(name, rules []byte) command.Caller {
-			return user{name: string(name), rules: string(rules)}
-		}}
+		frontend: func() Frontend { return frontend{} }, caller: findUser}
 	return p, d.decode()
 }
 
@@ -177,5 +179,41 @@ func FuzzMessages(f *testing.F) {
 		r.Ops[2].Notes.Caller = nil
 		takeNotes(message, table, r, r.Ops)
 		setPlaces(r.Ops, message, 0)
+	})
+}
+
+// FuzzEnds gives a message to both ends of a link. One that the proxy refuses leaves its job in the
+// link, to be resolved, and one that the leader refuses adds no piece to the batch.
+func FuzzEnds(f *testing.F) {
+	r := richRequest()
+	f.Add(kindPiece, appendPiece(nil, 1, r, r.Ops))
+	f.Add(kindPiece, appendPiece(nil, 1, r, opsOf("BLPOP a 0")))
+	f.Add(kindCall, appendString(appendNumbers(nil, 1), callWatch))
+	f.Add(kindHello, appendNumbers(appendString(nil, "g"), 1, 2, 3, 4))
+	f.Add(kindAnswer, appendNumbers(nil, 1, answerOK))
+	ran := outcome{Receipt: fsm.Receipt{Number: 1, Ran: 2}}
+	f.Add(kindOutcome, append(ran.appendHead(nil), ":1\r\n*1\r\n:2\r\n"...))
+	for _, kind := range []byte{kindWithdraw, kindDismiss, kindUnwatch, kindCancel, kindTold} {
+		f.Add(kind, appendNumbers(nil, 1))
+	}
+	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
+		j, state := sentJob("INCR a,PING,PING+INCR a", nil)
+		p := j.proxy
+		p.links, p.linked, j.number = map[slotmap.GroupID]*link{}, make(chan struct{}), 1
+		l := &link{proxy: p, group: "g", sent: map[uint64]*job{1: j},
+			calls: map[uint64]chan<- answer{1: make(chan answer, 1)}}
+		if err := l.receive(kind, body, nil); err != nil && (l.sent[1] != j || state() != "") {
+			t.Errorf("%v, and yet the job has gone on: %s", err, state())
+		}
+
+		p.dep.Frontend = func() Frontend { return frontend{} }
+		s := &session{proxy: p, ctx: t.Context(), findCaller: findUser, waiters: map[uint64]*waiter{},
+			dismissed: map[uint64]bool{}, calls: map[uint64]context.CancelFunc{}}
+		var b batch
+		err := s.take(&b, kind, body)
+		taken := len(b.items) > 0 && b.items[0].piece != nil
+		if taken != (kind == kindPiece && err == nil) {
+			t.Errorf("%v, and a piece was taken: %t", err, taken)
+		}
 	})
 }

@@ -87,6 +87,7 @@ func FuzzSet(f *testing.F) {
 		{"TIMEOUT", "-1"}, {"proto-max-bulk-len", "1mb"}, {"shutdown-on-sigterm", "nosave now"},
 		{"cluster-announce-ip", "::1"}, {"dir", "/"}, {"slowlog-max-len", "1k"},
 		{"cluster-inside-networks", "10.0.0.0/8 !10.0.0.1 fd00::/8"},
+		{"cluster-announce-client-ipv6", "2001:db8::1"}, {"sentinel-master-names", "mymaster b.1"},
 	} {
 		f.Add(seed[0], seed[1])
 	}
