@@ -67,6 +67,8 @@ func TestWhatQueuesHave(t *testing.T) {
 	gaveUp.Err = "i/o timeout"
 	answered := gaveUp
 	answered.Err = "INDETERMINATE the write may or may not have been applied"
+	forwarded := func(o Op) Op { o.Standalone = true; return o }
+	proxyDied := forwarded(unsure(0, 2000, popped(0)))
 	judgeAll(t, []nearMiss{
 		{"a value is left twice", "duplicate", then(did(40, 50, many(Rest, 1, 2, 2)))},
 		{"values are left in the wrong order", "out of order", then(did(40, 50, many(Rest, 2, 1)))},
@@ -91,6 +93,12 @@ func TestWhatQueuesHave(t *testing.T) {
 			did(7000, 8000, pushed(1)), did(9000, 9010, many(Rest))}},
 		{"it has gone on long before", "lost element", []Op{gaveUp, did(3000, 3010, popped(0)),
 			did(7000, 8000, pushed(1)), did(9000, 9010, many(Rest))}},
+		{"a pop is still at the master when its client's node has died", "", []Op{proxyDied,
+			did(3000, 3010, pushed(1)), did(20_000, 20_010, many(Rest))}},
+		{"the master has noticed that long before", "lost element", []Op{proxyDied,
+			did(3000, 3010, popped(0)), did(10_000, 10_010, pushed(1)), did(20_000, 20_010, many(Rest))}},
+		{"a node that was paused forwards a pop whose client has given up", "", []Op{forwarded(gaveUp),
+			did(3000, 3010, popped(0)), did(10_000, 10_010, pushed(1)), did(20_000, 20_010, many(Rest))}},
 
 		{"an entry is neither left nor pending", "lost element", []Op{entered,
 			unsure(20, 30, step(Take, 0, 0)), did(40, 50, many(Left)), did(40, 50, many(Pending))}},
