@@ -40,6 +40,18 @@ func everywhere(t *testing.T, server string, args ...[]string) (*Cluster, *Machi
 		t.Fatal(err)
 	}
 	c.Everywhere = true
+	closeWithTest(t, c, m)
+	for i, own := range args {
+		c.nodes[i].args = own
+		if err := c.Start(i); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return c, m
+}
+
+// closeWithTest ends the nodes and their machines with the test, and shows the logs if it fails.
+func closeWithTest(t *testing.T, c *Cluster, m *Machines) {
 	t.Cleanup(func() {
 		for i := range c.Len() {
 			if t.Failed() {
@@ -49,13 +61,6 @@ func everywhere(t *testing.T, server string, args ...[]string) (*Cluster, *Machi
 		c.Close()
 		check(t, m.Close())
 	})
-	for i, own := range args {
-		c.nodes[i].args = own
-		if err := c.Start(i); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return c, m
 }
 
 // create is redis-cli --cluster create over all nodes.

@@ -53,15 +53,7 @@ func behindNAT(t *testing.T, n int) *natCluster {
 	c, err := NewOn(m, serverBinary(t), t.TempDir(), "--protected-mode", "no")
 	require(t, err)
 	c.nodes = c.nodes[:n]
-	t.Cleanup(func() {
-		for i := range c.Len() {
-			if t.Failed() {
-				t.Logf("node %d at %s, the end of its log:\n%s", i, c.Addr(i), c.LogTail(i))
-			}
-		}
-		c.Close()
-		check(t, m.Close())
-	})
+	closeWithTest(t, c, m)
 	space, err := newSpace()
 	require(t, err)
 	m.spaces = append(m.spaces, space)
