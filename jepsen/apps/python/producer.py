@@ -16,5 +16,5 @@ def produce(add: Callable[[int], None]) -> None:
         try:
             add(number)
             tell(f"accepted {number}")
-        except Exception as error:  # the libraries fail in many ways
+        except Exception as error:  # noqa: BLE001 - the libraries fail in many ways
             tell(f"failed {number} {error!r}")
