@@ -22,8 +22,8 @@
 export CGO_ENABLED ?= 0
 # For lint and tests too, or everything is compiled twice.
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath
-# The usual faults, for nodes with the race detector, whose reports are alarms in their logs.
-raced = CGO_ENABLED=1 go build -race -o bin/race/ ./cmd/redoubt-server && ./bin/redoubt-jepsen test -server bin/race/redoubt-server -rate 20
+# The usual faults, with clients on both kinds of ports, for nodes with the race detector, whose reports are alarms in their logs.
+raced = CGO_ENABLED=1 go build -race -o bin/race/ ./cmd/redoubt-server && ./bin/redoubt-jepsen test -server bin/race/redoubt-server -rate 20 -standalone
 long = go test -v -count=1 -timeout 0
 new_seed = REDOUBT_SEED=$(or $(REDOUBT_SEED),$$(date +%s))
 # The tests of real processes take the server that is built already.

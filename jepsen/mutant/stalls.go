@@ -18,7 +18,7 @@ import (
 // stalling are the packages whose goroutines may stall: those that act on who leads, or on the map.
 var stalling = []string{
 	"PACKAGE/github.com/hashicorp/raft", "shardgroup/replica", "shardgroup", "metaraft",
-	"shardgroup/migrate", "shardgroup/verify",
+	"shardgroup/migrate", "shardgroup/verify", "shardgroup/forward",
 	"cmd/redoubt-server/node", "metaraft/identity", "metaraft/process", "metaraft/topology",
 	"metaraft/agent", "metaraft/membership", "metaraft/recovery",
 }
