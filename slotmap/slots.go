@@ -15,7 +15,7 @@ const (
 
 type page struct {
 	slots   [pageSlots]slot
-	uniform bool // all slots are known to be equal, so that slotRuns need not compare them
+	uniform bool // all slots are known to be equal, so that the first stands for them
 }
 
 // slot is what the map knows of one slot. A hand-over is under way if handoff is not zero.
@@ -58,7 +58,11 @@ func (m *Map) slot(i uint16) slot {
 	if i >= SlotCount || m.pages[i/pageSlots] == nil {
 		return slot{}
 	}
-	return m.pages[i/pageSlots].slots[i%pageSlots]
+	p := m.pages[i/pageSlots]
+	if p.uniform { // all slots take over a megabyte, and these few stay in the processor's cache
+		return p.slots[0]
+	}
+	return p.slots[i%pageSlots]
 }
 
 // slotIndex summarizes all slots; it is recomputed whenever a slot changes.
