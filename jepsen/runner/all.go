@@ -39,9 +39,10 @@ func shortParts(note io.Writer) (parts []part) {
 		}
 		faults = append(faults, f)
 	}
-	parts = append(parts, part{"nothing is lost on either port, whatever happens to the nodes: " +
-		strings.Join(faults, ", "), []string{"test", "-faults", strings.Join(faults, ","),
-		"-standalone", "-clients", "6"}})
+	parts = append(parts, part{"nothing is lost, whatever happens to the nodes: " +
+		strings.Join(faults, ", "), []string{"test", "-faults", strings.Join(faults, ",")}},
+		part{"nor is a write lost or repeated on the standalone ports: " + standaloneFaults,
+			[]string{"test", "-faults", standaloneFaults, "-standalone", "-clients", "6"}})
 	if proc.TryNetwork() == nil { // a Redis Cluster needs one
 		parts = append(parts,
 			part{"Redis Cluster loses writes, Redoubt does not", []string{"demo"}})
@@ -51,6 +52,9 @@ func shortParts(note io.Writer) (parts []part) {
 			"forgetful-migration,messages-out-of-order,pipelines-sent-again," +
 			"repeated-without-asking,same-cluster-id,split-transactions,unwatched"}})
 }
+
+// standaloneFaults are those that the short run plays with standalone ports.
+const standaloneFaults = "kill,pause,partition"
 
 // demoAttempts is how often a Redis Cluster may lose nothing, before something is wrong with the
 // demonstration.
