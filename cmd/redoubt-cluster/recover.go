@@ -187,6 +187,9 @@ func cannotCoordinate(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "send the command to another")
 }
 
+// errNoMetaLeader is in a node's answer if a change was not run for lack of a metadata leader.
+const errNoMetaLeader = "no leader of the metadata group"
+
 // recoverGroups is step 2.
 func (r *recovery) recoverGroups(ctx context.Context, v *survey, stopped []group) error {
 	var origins []survivor
@@ -199,7 +202,8 @@ func (r *recovery) recoverGroups(ctx context.Context, v *survey, stopped []group
 		origins = append(origins, origin)
 	}
 	err := r.carryOut(ctx, v, origins...)
-	if cannotCoordinate(err) { // the metadata leader of the survey had just been lost
+	// The survey may have shown a metadata leader that had just been lost.
+	if cannotCoordinate(err) || err != nil && strings.Contains(err.Error(), errNoMetaLeader) {
 		return pending{err}
 	}
 	return err
