@@ -527,3 +527,8 @@ func (c *Ctx) mustApply() {
 		panic("command: a read-only view must not change anything")
 	}
 }
+
+// anySlot reports whether the command runs as one whose patterns may name keys in any slot.
+func (c *Ctx) anySlot() bool {
+	return c.Dict == nil && c.HasAllSlots != nil && c.Level >= slotmap.LevelThird
+}

@@ -42,11 +42,6 @@ func Parsed[O any](parse func(a *Args) O, run func(c *Ctx, o O)) Handler {
 	}
 }
 
-// anySlot reports whether the command runs as one whose patterns may name keys in any slot.
-func (c *Ctx) anySlot() bool {
-	return c.Dict == nil && c.HasAllSlots != nil && c.Level >= slotmap.LevelThird
-}
-
 // Check returns the error that a request with the right number of arguments is answered with before
 // anything runs, "" if there is none. a is reusable scratch space.
 func (s *Spec) Check(args [][]byte, a *Args) (problem string) {
