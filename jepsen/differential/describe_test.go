@@ -59,6 +59,11 @@ func ownDirectives() map[string]string {
 		"cluster-slot-stats-enabled": "of Valkey 8.0",
 
 		"cluster-slot-migration-bandwidth": "ours",
+		"cluster-inside-networks":          "ours",
+		"cluster-announce-client-ipv4":     "of Valkey 8.0, as the next one",
+		"cluster-announce-client-ipv6":     "-",
+		"cluster-announce-client-port":     "of Valkey 9.0, as the next one",
+		"cluster-announce-client-tls-port": "-",
 
 		"databases":                "1: a cluster has one, unless more are asked for",
 		"raft-log-engine":          "ours",

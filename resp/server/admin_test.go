@@ -301,7 +301,8 @@ func TestConfigSet(t *testing.T) {
 	d.want("CONFIG SET cluster-announce-ip 9.9.9.9 cluster-announce-port 5", "+OK|")
 	d.want("CONFIG SET hz 20", "+OK|")
 	if got := d.called(); !slices.Equal(got,
-		[]string{"announce {Host:9.9.9.9 Port:5 TLSPort:0 BusPort:0 Hostname: Zone:}"}) {
+		[]string{"announce {Host:9.9.9.9 Port:5 TLSPort:0 BusPort:0 Hostname: Zone: " +
+			"Client:{IPv4: IPv6: Port:0 TLSPort:0}}"}) {
 		t.Errorf("calls %q", got)
 	}
 	d.admin.err = errors.New("no majority")

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net"
 	"runtime"
 	"strings"
 	"sync"
@@ -95,7 +96,7 @@ func newFixtureOf(
 	}
 	f.listener = newPipeListener()
 	f.served = make(chan error, 1)
-	go func() { f.served <- f.server.Serve(f.listener) }()
+	go func(l net.Listener) { f.served <- f.server.Serve(l) }(f.listener)
 	return f
 }
 
