@@ -12,7 +12,7 @@
 #   soak-stalls: the same while single goroutines stall, for as long.
 #   soak-real: faults by chance for real processes, for as long.
 # make demo: the same faults for a Redis Cluster and for Redoubt, and what each of them loses: jepsen/README.md.
-# make proof: three minutes: faults, the demonstration, and some planted mistakes, for real processes.
+# make proof: five minutes: faults, the demonstration, and some planted mistakes, for real processes.
 # make jepsen SECONDS=600: all faults, one after the other, for real processes; make mutants: whether it would notice mistakes.
 # make apps ROUNDS=1: applications of go-redis, ioredis, BullMQ and others lose each master, in each way; the tests have a short form.
 # make suite UNITS="unit/type/list unit/scripting": Redis' own test suite, against redis-server and Redoubt; all units take half an hour.

@@ -48,9 +48,9 @@ func shortParts(note io.Writer) (parts []part) {
 			part{"Redis Cluster loses writes, Redoubt does not", []string{"demo"}})
 	}
 	return append(parts, part{"planted mistakes are noticed", []string{"mutants", "-mutant",
-		"answers-unsealed,counted-without-answer,early-expiry,finish-without-seed," +
-			"forgetful-migration,messages-out-of-order,pipelines-sent-again," +
-			"repeated-without-asking,same-cluster-id,split-transactions,unwatched"}})
+		"answers-unsealed,counted-without-answer,early-expiry,forgetful-migration," +
+			"messages-out-of-order,pipelines-sent-again,repeated-without-asking," +
+			"split-transactions,unwatched"}})
 }
 
 // standaloneFaults are those that the short run plays with standalone ports.
