@@ -121,7 +121,9 @@ func tooOld(t *testing.T, c *Cluster, i int, server string) {
 	if !Until(10*time.Second, func() bool { return !c.Running(i) }) {
 		t.Error("a build that is too old goes on")
 	}
-	if tail := c.LogTail(i); !strings.Contains(tail, "start a newer build") {
+	// Its config file or the metadata log tells it, unless a data group's entry comes first.
+	if tail := c.LogTail(i); !strings.Contains(tail, "start a newer build") &&
+		!strings.Contains(tail, "level 3 of an entry, this build knows 2") {
 		t.Errorf("it does not say why it ended: %s", tail)
 	}
 }
