@@ -82,6 +82,7 @@ func rules() map[string][]string {
 		"cmd/form":                  {"slotmap"},
 		"cmd/redoubt-cluster": {"cmd/form", "cmd/redoubt-cluster/datadir", "persistence",
 			"persistence/layout", "persistence/rdb", "resp/client", "resp/server/config", "slotmap"},
+		"cmd/redoubt-cluster/manifest": {"persistence/rdb", "slotmap"},
 		"cmd/redoubt-cluster/datadir": {"fsm", "fsm/command", "fsm/keyspace", "fsm/lua", "metaraft",
 			"metaraft/identity", "persistence", "shardgroup", "shardgroup/replica", "slotmap"},
 		"cmd/redoubt-bench": {"cmd/form", "resp/client", "jepsen/proc", "slotmap",
