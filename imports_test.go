@@ -52,6 +52,7 @@ func rules() map[string][]string {
 		"resp/server/describe": {"resp", "fsm/command"},
 		"resp/server/cluster":  {"resp", "resp/server/config", "fsm/command", "slotmap"},
 		"resp/server/keyfeed":  {"fsm", "fsm/command", "slotmap"},
+		"resp/server/health":   {"slotmap"},
 		"resp/server/poll":     {},
 		"resp/server/pubsub":   {"resp"},
 		"resp/server/tracking": {"slotmap"},

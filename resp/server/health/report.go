@@ -1,0 +1,154 @@
+// Package health is the one model of how a cluster is doing. It has data and pure functions, and
+// makes no calls.
+//
+// A node makes a Report of itself from what it knows (report.go). Metrics, CLUSTER INFO, /readyz
+// and the log use only that. On demand a node gathers the reports of all nodes, and Judge makes a
+// Survey of them (survey.go, judge.go). CLUSTER HEALTH answers it as JSON, for redoubt-cluster and
+// the console, which judge nothing themselves. What is wrong is a Finding (finding.go).
+//
+// Reports cross the bus and surveys reach other programs: add fields, and never change one.
+package health
+
+import (
+	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// Report is what a node knows of itself and of the cluster without asking.
+type Report struct {
+	ID      slotmap.NodeID `json:"id"`
+	Addr    string         `json:"addr"` // HOST:PORT for clients
+	Machine string         `json:"machine"`
+	Zone    string         `json:"zone,omitempty"`
+	Version string         `json:"version"`
+	Level   slotmap.Level  `json:"level"` // the cluster's, in this node's map
+
+	MapVersion    uint64    `json:"map_version"`
+	Time          time.Time `json:"time"` // by this node's clock
+	UptimeSeconds int64     `json:"uptime_seconds"`
+
+	// Ready says that the node has caught up in its groups, and votes. A node that was ready stays
+	// so when others are down. NotReady says why it is not.
+	Ready    bool   `json:"ready"`
+	NotReady string `json:"not_ready,omitempty"`
+
+	Usage        Usage         `json:"usage"`
+	Disk         Disk          `json:"disk"`
+	Certificates []Certificate `json:"certificates,omitempty"`
+
+	// Replicas are this node's members of Raft groups: the metadata group, its data group, and
+	// those of which it is a witness.
+	Replicas []Replica `json:"replicas"`
+	// Migrations are those whose progress this node knows, as the master of a source or a target.
+	Migrations []Migration `json:"migrations,omitempty"`
+
+	// Verdict, Slots, Down and Findings are about the whole cluster, as far as this node knows.
+	Verdict  Verdict          `json:"verdict"`
+	Slots    Slots            `json:"slots"`
+	Down     []slotmap.NodeID `json:"down,omitempty"`
+	Findings []Finding        `json:"findings,omitempty"`
+}
+
+// Usage is what a node holds and does.
+type Usage struct {
+	Keys           int   `json:"keys"`
+	MemoryBytes    int64 `json:"memory_bytes"`     // used_memory
+	MaxMemoryBytes int64 `json:"max_memory_bytes"` // 0: no limit
+	Clients        int   `json:"clients"`
+	OpsPerSecond   int64 `json:"ops_per_second"`
+
+	// Commands and CommandMicros count the commands and their time, as INFO commandstats does. They
+	// begin anew with a restart and with CONFIG RESETSTAT.
+	Commands      int64 `json:"commands"`
+	CommandMicros int64 `json:"command_micros"`
+}
+
+// Disk is the state of a node's data directory.
+type Disk struct {
+	FreeBytes      int64 `json:"free_bytes"` // beyond the reserve; -1: unknown
+	LogBytes       int64 `json:"log_bytes"`
+	Full           bool  `json:"full,omitempty"`
+	SnapshotFailed bool  `json:"snapshot_failed,omitempty"` // the latest one
+	SetAsideStores int   `json:"set_aside_stores,omitempty"`
+}
+
+// Certificate is one that a node shows to others.
+type Certificate struct {
+	Directive string    `json:"directive"` // tls-cert-file or tls-client-cert-file
+	Expires   time.Time `json:"expires"`   // the earliest end in its chain
+}
+
+// Kind says what a member of a Raft group holds.
+type Kind string
+
+// The kinds of members.
+const (
+	KindMetadata Kind = "metadata"
+	KindData     Kind = "data"
+	KindWitness  Kind = "witness"
+)
+
+// Replica is a node's member of one Raft group, and the group as that member sees it.
+type Replica struct {
+	Kind    Kind            `json:"kind"`
+	Group   slotmap.GroupID `json:"group,omitempty"`  // "" for the metadata group
+	Leader  slotmap.NodeID  `json:"leader,omitempty"` // "" unknown
+	Leading bool            `json:"leading,omitempty"`
+	Term    uint64          `json:"term"`
+
+	LastIndex    uint64 `json:"last_index"`
+	CommitIndex  uint64 `json:"commit_index"`
+	AppliedIndex uint64 `json:"applied_index"`
+
+	// Members are those of Raft's configuration. Only the leader knows their lag.
+	Members []Member `json:"members"`
+
+	Pending string `json:"pending,omitempty"` // as raft_pending of INFO, without migrations
+	Advice  string `json:"advice,omitempty"`  // what to do, if the group waits for an operator
+	Stalled bool   `json:"stalled,omitempty"` // a write to the disk hangs
+
+	// Of the node's own data group only. INFO raft explains them.
+	Held             uint64                     `json:"held,omitempty"`
+	Mismatches       uint64                     `json:"mismatches,omitempty"`
+	Panics           uint64                     `json:"panics,omitempty"`
+	TimeAheadSeconds float64                    `json:"time_ahead_seconds,omitempty"`
+	WrongClocks      map[slotmap.NodeID]float64 `json:"wrong_clocks,omitempty"` // seconds ahead
+	// Indeterminate counts the requests of the last minute or two whose outcome stayed unknown.
+	Indeterminate int64 `json:"indeterminate,omitempty"`
+}
+
+// Member is one member of a Raft group.
+type Member struct {
+	Node    slotmap.NodeID `json:"node"`
+	Addr    string         `json:"addr,omitempty"` // "" if the map no longer has the node
+	Voter   bool           `json:"voter"`
+	Witness bool           `json:"witness,omitempty"`
+
+	// Up says that the member takes part in its group. CaughtUp says that it also has what was
+	// committed a moment ago.
+	Up       bool `json:"up"`
+	CaughtUp bool `json:"caught_up"`
+	// Lag counts the entries that the member lacks; -1: unknown.
+	Lag int64 `json:"lag"`
+	// Lost says that the node has lost this member's data, and has another incarnation now.
+	Lost bool `json:"lost,omitempty"`
+	// Unreachable says that it is a follower which the reporting follower cannot call.
+	Unreachable bool `json:"unreachable,omitempty"`
+}
+
+// Replica returns the node's member of a group, "" for the metadata group, or nil.
+func (r *Report) Replica(group slotmap.GroupID) *Replica {
+	for i := range r.Replicas {
+		if r.Replicas[i].Group == group {
+			return &r.Replicas[i]
+		}
+	}
+	return nil
+}
+
+// HasMetadataLeader reports whether the node knows a leader of the metadata group.
+func (r *Report) HasMetadataLeader() bool {
+	meta := r.Replica("")
+	return meta != nil && meta.Leader != ""
+}
