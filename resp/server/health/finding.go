@@ -25,11 +25,13 @@ func (l Level) Verdict() Verdict {
 
 // Finding is something that is wrong.
 type Finding struct {
-	Code  Code             `json:"code"`
-	Level Level            `json:"level"`
-	Text  string           `json:"text"`            // what is wrong, with addresses
-	Next  string           `json:"next,omitempty"`  // what to do
-	Nodes []slotmap.NodeID `json:"nodes,omitempty"` // those at fault
+	Code  Code   `json:"code"`
+	Level Level  `json:"level"`
+	Text  string `json:"text"`           // what is wrong, with addresses
+	Next  string `json:"next,omitempty"` // what to do
+	// Command is a line for the shell that Next refers to, if there is one.
+	Command string           `json:"command,omitempty"`
+	Nodes   []slotmap.NodeID `json:"nodes,omitempty"` // those at fault
 }
 
 // Code names a kind of finding. Scripts and alerts rely on the codes: they never change.

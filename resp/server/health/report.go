@@ -62,6 +62,7 @@ type Usage struct {
 	// begin anew with a restart and with CONFIG RESETSTAT.
 	Commands      int64 `json:"commands"`
 	CommandMicros int64 `json:"command_micros"`
+	Errors        int64 `json:"errors"` // error replies
 }
 
 // Disk is the state of a node's data directory.
@@ -105,6 +106,7 @@ type Replica struct {
 	Members []Member `json:"members"`
 
 	Pending string `json:"pending,omitempty"` // as raft_pending of INFO, without migrations
+	Moving  bool   `json:"moving,omitempty"`  // keys of slots are on their way, to or from the group
 	Advice  string `json:"advice,omitempty"`  // what to do, if the group waits for an operator
 	Stalled bool   `json:"stalled,omitempty"` // a write to the disk hangs
 
