@@ -15,10 +15,12 @@ require (
 	github.com/redis/rueidis v1.0.80
 	github.com/tidwall/resp v0.1.1
 	github.com/tinylib/msgp v1.6.5
+	github.com/urfave/cli/v3 v3.17.1
 	github.com/yuin/gopher-lua v1.1.2
 	github.com/zeebo/xxh3 v1.2.1
 	go.etcd.io/bbolt v1.5.1
 	golang.org/x/sys v0.51.0
+	golang.org/x/term v0.49.0
 	pgregory.net/rapid v1.3.0
 )
 

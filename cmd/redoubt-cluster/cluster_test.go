@@ -36,13 +36,13 @@ func TestWithACluster(t *testing.T) {
 		"-standalone-offset", "3000"} // proc keeps those ports free
 	do := func(t *testing.T, words ...string) {
 		t.Helper()
-		if err := run(slices.Concat(words, flags)); err != nil {
+		if err := run(t.Context(), slices.Concat(words, flags)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	defer do(t, "down")
 	err = underInterrupts(func() error {
-		return run(slices.Concat([]string{"up", "-masters", "2", "-replicas", "0"}, flags))
+		return run(t.Context(), slices.Concat([]string{"up", "-masters", "2", "-replicas", "0"}, flags))
 	})
 	if !errors.Is(err, errInterrupted) {
 		t.Fatalf("Ctrl-C did not wait until the cluster was formed: %v", err)
@@ -256,7 +256,7 @@ func TestMachinesWithTheSamePort(t *testing.T) {
 	}
 	fails := func(want string, words ...string) {
 		t.Helper()
-		if err := run(slices.Concat(words, flags)); err == nil || !strings.Contains(err.Error(), want) {
+		if err := run(t.Context(), slices.Concat(words, flags)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Fatalf("%q: %v, want %q", words, err, want)
 		}
 	}
@@ -265,7 +265,7 @@ func TestMachinesWithTheSamePort(t *testing.T) {
 
 	// The first node's group takes no part in a migration between the other two.
 	weights := fmt.Sprintf("%s:%s=2,%s:%[2]s=0", hosts[1], port, hosts[2])
-	if err := run(slices.Concat([]string{"rebalance", "-weights", weights}, flags)); err != nil {
+	if err := run(t.Context(), slices.Concat([]string{"rebalance", "-weights", weights}, flags)); err != nil {
 		t.Fatal(err)
 	}
 

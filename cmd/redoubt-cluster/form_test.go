@@ -183,7 +183,7 @@ func TestWrongPasswordEndsTheWaiting(t *testing.T) {
 
 func TestHelpIsNoError(t *testing.T) {
 	for _, args := range [][]string{{"-h"}, {"--help"}, {"help"}, {"up", "-h"}, {"remove", "-h"}} {
-		if err := run(args); err != nil {
+		if err := run(t.Context(), args); err != nil {
 			t.Errorf("%v: %v", args, err)
 		}
 	}
@@ -220,7 +220,7 @@ func TestBadFlags(t *testing.T) {
 			t.TempDir(), "-standalone-offset", "0"}, "starting /nonexistent"},
 		{[]string{"up", "-standalone-offset", "5"}, "from the number of nodes"},
 	} {
-		if err := run(c.args); err == nil || !strings.Contains(err.Error(), c.text) {
+		if err := run(t.Context(), c.args); err == nil || !strings.Contains(err.Error(), c.text) {
 			t.Errorf("%v: %v, wanted an error with %q", c.args, err, c.text)
 		}
 	}
@@ -238,7 +238,7 @@ func TestPortInUse(t *testing.T) {
 		t.Skip("the bus port does not exist")
 	}
 	began := time.Now()
-	err = run([]string{"up", "-port", strconv.Itoa(port), "-dir", t.TempDir()})
+	err = run(t.Context(), []string{"up", "-port", strconv.Itoa(port), "-dir", t.TempDir()})
 	if err == nil || !strings.Contains(err.Error(), "is in use") ||
 		time.Since(began) > 5*time.Second {
 		t.Errorf("%v after %v", err, time.Since(began))

@@ -1,263 +1,122 @@
-// Command redoubt-cluster starts and stops a local Redoubt cluster: masters with
-// replicas on consecutive ports of this machine, formed by speaking CLUSTER commands.
+// Command redoubt-cluster operates Redoubt clusters. It speaks to the nodes as a client does, so it
+// runs on any machine that reaches them. Only up and down are about processes of this machine.
 //
-//	redoubt-cluster up       start what does not run, form the cluster once, wait until it is ok
-//	redoubt-cluster status   show the nodes
-//	redoubt-cluster down     stop the nodes; their data stay
-//
-// It also makes the cluster larger and smaller, and moves its slots: add, remove, rebalance, drain.
-// Two commands work on any cluster: import loads RDB files, or the directories of stopped nodes,
-// and recover goes on without nodes that are lost for good.
+// This package has the tree of commands; each family of commands is a package below it.
 package main
 
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
+	"os/signal"
 	"slices"
 	"strings"
-	"time"
+	"syscall"
 
+	"github.com/urfave/cli/v3"
+
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
 
-// settings is the command line.
-type settings struct {
-	dir         string
-	server      string
-	base        int
-	masters     int
-	replicas    int
-	sized       bool // -masters was given
-	offset      int  // of the standalone ports: see standalone.go
-	offsetGiven bool
-	wait        time.Duration
-	access
-	extra   []string   // further arguments for each node that is started
-	before  directives // the directives that an earlier run saved
-	ports   []int      // of the nodes
-	node    string     // the argument of remove and drain: see find
-	weights string     // of rebalance
+const program = "redoubt-cluster"
+
+// commands returns all commands, in the order of the help.
+func commands() []*cli.Command {
+	return slices.Concat(
+		category("Watch a cluster",
+			unmoved("status", "show the nodes"),
+		),
+		category("Change a cluster",
+			unmoved("add", "add a master with its replicas"),
+			unmoved("remove", "take a node out"),
+			unmoved("drain", "move a master's slots away"),
+			unmoved("rebalance", "spread the slots over all masters"),
+		),
+		category("Copy data",
+			unmoved("import", "load RDB files, or the directories of stopped nodes"),
+		),
+		category("Repair",
+			unmoved("recover", "go on without nodes that are lost for good"),
+		),
+		category("Try it on this machine",
+			unmoved("up", "start a local cluster"),
+			unmoved("down", "stop it"),
+		),
+	)
+}
+
+func category(name string, commands ...*cli.Command) []*cli.Command {
+	for _, c := range commands {
+		c.Category = name
+	}
+	return commands
 }
 
 func main() {
-	if err := run(os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, "redoubt-cluster:", err)
-		os.Exit(1)
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // nohup stays in force
+		signals = append(signals, syscall.SIGHUP)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), signals...)
+	context.AfterFunc(ctx, stop) // a second signal ends the program at once
+	os.Exit(report(run(ctx, os.Args[1:])))
+}
+
+func run(ctx context.Context, args []string) error {
+	return tree().Run(ctx, append([]string{program}, args...))
+}
+
+// report prints a command's error, and returns the exit status. That is 1, unless the error is a
+// cli.ExitCoder; one without a text has been reported already.
+func report(err error) (status int) {
+	if err == nil {
+		return 0
+	}
+	text := err.Error()
+	if errors.Is(err, context.Canceled) {
+		text = strings.ReplaceAll(text, context.Canceled.Error(), "interrupted")
+		if !strings.Contains(text, "repeat") {
+			text += "; the command can be repeated"
+		}
+	}
+	for line := range strings.Lines(text) { // nodes, files and keys have a part in it
+		fmt.Fprintf(os.Stderr, "%s: %s\n", program, show.Plain(strings.TrimSuffix(line, "\n")))
+	}
+	if coder, ok := errors.AsType[cli.ExitCoder](err); ok {
+		return coder.ExitCode()
+	}
+	return 1
+}
+
+// tree returns the root command.
+func tree() *cli.Command {
+	return &cli.Command{
+		Name:     program,
+		Usage:    "create, watch, change, back up and recover Redoubt clusters",
+		Commands: commands(),
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "version", Local: true, Usage: "show the release and the commit"},
+		},
+		EnableShellCompletion: true,
+		Action:                withoutCommand,
+		OnUsageError: func(_ context.Context, cmd *cli.Command, err error, _ bool) error {
+			return show.UsageError(cmd, err)
+		},
+		ExitErrHandler: func(context.Context, *cli.Command, error) {}, // main ends the program
 	}
 }
 
-const usage = `Usage: redoubt-cluster COMMAND [flags]
-
-  up              start the nodes that do not run, form the cluster if there is none, wait for it;
-                  what stands behind "--" is for each redoubt-server that it starts, now and the
-                  next time: up -- --maxmemory 1gb
-  status          show the nodes
-  down            stop the nodes; their data stay
-
-  add             start one more master with its replicas, and give it its share of the slots
-  remove NODE     move a master's slots away, take it and its replicas out of the cluster, end them;
-                  of a replica, take out and end that one alone
-  drain NODE      move a master's slots away; it stays, without slots, until the next rebalance
-  rebalance       spread the slots over all masters
-
-  import FILE...  load the keys of Redis RDB files into any running cluster
-  import DIR...   load the keys, functions and users of stopped Redoubt nodes, of any release
-  recover         bring any cluster back that has lost a majority for good: it shows what may be
-                  lost, asks, and goes on without the nodes that do not answer
-  --version       show the release and the commit
-
-NODE is a port, HOST:PORT, or the beginning of an id. redoubt-cluster COMMAND -h lists the flags.
-A cluster that has another -port or -dir than usual needs them with every command.
-`
-
-// The cluster that `make up` starts and `make down` stops.
-const (
-	defaultDir  = "redoubt"
-	defaultPort = 7000
-)
-
-func run(args []string) error {
-	if len(args) == 0 {
-		return fmt.Errorf("a command is needed: redoubt-cluster -h lists them")
-	}
-	if isHelp(args[0]) {
-		fmt.Print(usage)
-		return nil
-	}
-	if args[0] == "--version" || args[0] == "-version" {
+// withoutCommand runs if the first argument is no command.
+func withoutCommand(_ context.Context, cmd *cli.Command) error {
+	switch name := cmd.Args().First(); {
+	case cmd.Bool("version"):
 		fmt.Println(config.VersionLine("cluster"))
 		return nil
+	case name == "":
+		return fmt.Errorf("a command is needed: %s -h lists them", program)
+	default:
+		return fmt.Errorf("unknown command %q: %s -h lists them", name, program)
 	}
-	anyCluster := map[string]func([]string) error{"import": runImport, "recover": runRecover}
-	if do := anyCluster[args[0]]; do != nil {
-		if err := do(args[1:]); !errors.Is(err, flag.ErrHelp) {
-			return err
-		}
-		return nil
-	}
-	do := commands()[args[0]]
-	if do == nil {
-		return fmt.Errorf("unknown command %q: redoubt-cluster -h lists them", args[0])
-	}
-	s, err := parse(args[0], args[1:])
-	if errors.Is(err, flag.ErrHelp) { // the flags have been listed
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), s.wait)
-	defer cancel()
-	return do(ctx, s)
-}
-
-// commands returns the commands that manage a local cluster: all but import and recover.
-func commands() map[string]func(context.Context, *settings) error {
-	return map[string]func(context.Context, *settings) error{
-		"up": up, "down": down, "status": status,
-		"add": add, "remove": remove, "drain": drainNamed, "rebalance": rebalance,
-	}
-}
-
-// parseFlags parses args. It prints the list of flags for -h, but not after an error.
-func parseFlags(f *flag.FlagSet, args []string) error {
-	f.SetOutput(io.Discard)
-	err := f.Parse(args)
-	switch {
-	case errors.Is(err, flag.ErrHelp):
-		fmt.Printf("Usage: redoubt-cluster %s [flags]\n", f.Name())
-		f.SetOutput(os.Stdout)
-		f.PrintDefaults()
-	case err != nil:
-		command, _, _ := strings.Cut(f.Name(), " ")
-		return fmt.Errorf("%w: redoubt-cluster %s -h lists the flags", err, command)
-	}
-	return err
-}
-
-func isHelp(word string) bool {
-	return slices.Contains([]string{"-h", "-help", "--help", "help"}, word)
-}
-
-// namesNode reports whether a command is about one node.
-func namesNode(command string) bool { return command == "remove" || command == "drain" }
-
-// startsNodes reports whether a command may start nodes, and so takes directives for them.
-func startsNodes(command string) bool { return command == "up" || command == "add" }
-
-func parse(command string, args []string) (*settings, error) {
-	s := &settings{}
-	if err := s.parseFlags(command, args); err != nil {
-		return nil, err
-	}
-	if err := s.access.complete(); err != nil {
-		return nil, err
-	}
-	given := len(s.extra) > 0 || slices.Contains(args, "--")
-	s.takePassword()
-	if err := errors.Join(s.check(command), s.findFiles()); err != nil {
-		return nil, err
-	}
-	var err error
-	if startsNodes(command) {
-		err = s.loadDirectives(given)
-	}
-	return s, errors.Join(err, s.loadPorts())
-}
-
-// parseFlags reads flags, the node that a command is about, and directives.
-func (s *settings) parseFlags(command string, args []string) error {
-	title := command
-	if namesNode(command) {
-		title += " NODE"
-	}
-	f := flag.NewFlagSet(title, flag.ContinueOnError)
-	f.StringVar(&s.dir, "dir", defaultDir, "directory for the nodes' data, logs and pid files")
-	f.StringVar(&s.server, "server", "",
-		"path of redoubt-server (default: beside this program, or else in PATH)")
-	f.IntVar(&s.base, "port", defaultPort, "client port of the first node")
-	f.IntVar(&s.masters, "masters", 3, "number of masters of a new cluster")
-	f.IntVar(&s.replicas, "replicas", 1, "replicas of each new master")
-	f.DurationVar(&s.wait, "wait", time.Minute, "how long to wait for the cluster, or for progress")
-	f.IntVar(&s.offset, offsetFlag, defaultOffset, "a node's standalone port lies so far above its "+
-		"port, and its Sentinel port twice as far; 0: it has neither")
-	s.access.flags(f)
-	if command == "rebalance" {
-		f.StringVar(&s.weights, "weights", "", "NODE=WEIGHT,...; a master has 1, "+
-			"and with 0 it gets no slots")
-	}
-	err := parseFlags(f, args)
-	if err != nil && startsNodes(command) && !errors.Is(err, flag.ErrHelp) {
-		return fmt.Errorf("%w, and directives of redoubt-server stand behind --", err)
-	}
-	if err != nil {
-		return err
-	}
-	if namesNode(command) { // NODE may come before or after the flags
-		if s.node = f.Arg(0); s.node == "" {
-			return fmt.Errorf("%s needs a node: its port, or the beginning of its id", command)
-		}
-		if err := parseFlags(f, f.Args()[1:]); err != nil {
-			return err
-		}
-	}
-	f.Visit(func(given *flag.Flag) {
-		s.sized = s.sized || given.Name == "masters"
-		s.offsetGiven = s.offsetGiven || given.Name == offsetFlag
-	})
-	s.extra = f.Args()
-	if len(s.extra) > 0 && !startsNodes(command) {
-		return fmt.Errorf("%s has no use for %q", command, s.extra[0])
-	}
-	return nil
-}
-
-func (s *settings) check(command string) error {
-	switch {
-	case s.tls && s.cert == "" && startsNodes(command):
-		return fmt.Errorf("-tls needs -cert and -key: the nodes use them, too")
-	case s.masters < 1 || s.replicas < 0:
-		return fmt.Errorf("at least one master is needed")
-	case s.offset < 0 || s.offset >= 5000 || s.offset > 0 && s.offset < s.masters*(1+s.replicas):
-		return fmt.Errorf("-%s has to be 0, or from the number of nodes to 4999", offsetFlag)
-	case s.base < 1 || s.base+s.masters*(1+s.replicas)+10000 > 65535:
-		return fmt.Errorf("ports %d to %d and their bus ports (+10000) do not exist",
-			s.base, s.base+s.masters*(1+s.replicas)-1)
-	}
-	return nil
-}
-
-// findFiles looks for the server in this program's directory and then in PATH, unless its path was
-// given. It makes s.dir absolute.
-func (s *settings) findFiles() error {
-	if s.server == "" {
-		self, err := os.Executable()
-		if err != nil {
-			return fmt.Errorf("finding redoubt-server: %w", err)
-		}
-		s.server = filepath.Join(filepath.Dir(self), "redoubt-server")
-		if _, err := os.Stat(s.server); err != nil {
-			if inPath, err := exec.LookPath("redoubt-server"); err == nil {
-				s.server = inPath
-			}
-		}
-	}
-	dir, err := filepath.Abs(s.dir)
-	s.dir = dir
-	return err
-}
-
-func (s *settings) count() int     { return len(s.ports) }
-func (s *settings) port(i int) int { return s.ports[i] }
-func (s *settings) addr(i int) string {
-	return fmt.Sprintf("127.0.0.1:%d", s.port(i))
-}
-func (s *settings) file(i int, ext string) string {
-	return filepath.Join(s.dir, fmt.Sprintf("node-%d%s", s.port(i), ext))
 }
