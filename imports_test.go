@@ -84,8 +84,6 @@ func rules() map[string][]string {
 		"cmd/redoubt-cluster":          {"..."},
 		"cmd/redoubt-cluster/access":   {"resp/client", "resp/server/health", "slotmap"},
 		"cmd/redoubt-cluster/show":     {},
-		"cmd/redoubt-server/tuning":    {"persistence", "resp/server/config"},
-		"cmd/form":                     {"slotmap"},
 		"cmd/redoubt-cluster/manifest": {"persistence/rdb", "slotmap"},
 		"cmd/redoubt-cluster/datadir": {"fsm", "fsm/command", "fsm/keyspace", "fsm/lua", "metaraft",
 			"metaraft/identity", "persistence", "shardgroup", "shardgroup/replica", "slotmap"},

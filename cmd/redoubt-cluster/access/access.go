@@ -44,6 +44,10 @@ type Access struct {
 
 	named  bool
 	config *tls.Config // nil: no TLS
+
+	// What surveys have told.
+	cluster string   // its id
+	learned []string // the addresses of its nodes
 }
 
 // Flags returns --addr and the LoginFlags. Complete has to follow their parsing.

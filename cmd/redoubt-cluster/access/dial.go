@@ -38,6 +38,10 @@ var (
 	ErrLoading = errors.New("it is still loading its data")
 	// ErrNotANode is returned when what answers is not the cluster port of a Redoubt node.
 	ErrNotANode = errors.New("name the cluster port of a Redoubt node")
+	// ErrSeveralClusters is returned when the named nodes are not in the same cluster.
+	ErrSeveralClusters = errors.New("name the nodes of one cluster")
+	// ErrNoPermission is returned when the user may not ask for a survey.
+	ErrNoPermission = errors.New("give --user with a user who may run it")
 )
 
 // Dial connects to any server of Redis' protocol, logs in, and makes sure that it answers.
@@ -273,10 +277,11 @@ func IsSilent(err error) bool {
 }
 
 // IsMistake reports whether err comes from the command line, so that waiting does not help: a wrong
-// password, a certificate that is not trusted, or a port of the wrong kind.
+// password or user, a certificate that is not trusted, or an address of the wrong kind.
 func IsMistake(err error) bool {
 	op, _ := errors.AsType[*net.OpError](err)
 	return errors.Is(err, ErrPassword) || errors.Is(err, ErrNotANode) ||
+		errors.Is(err, ErrSeveralClusters) || errors.Is(err, ErrNoPermission) ||
 		errors.As(err, new(*tls.CertificateVerificationError)) ||
 		errors.As(err, new(tls.RecordHeaderError)) || op != nil && op.Op == "remote error"
 }
