@@ -158,3 +158,32 @@ func (a *access) admitsWithoutPassword(ctx context.Context, addr string) bool {
 	}
 	return err == nil
 }
+
+// addresses is the value of -addr, which may be repeated or hold a comma-separated list.
+type addresses []string
+
+func (a *addresses) String() string { return strings.Join(*a, ",") }
+
+func (a *addresses) Set(text string) error {
+	for addr := range strings.SplitSeq(text, ",") {
+		// redis-cli and CLUSTER NODES write IPv6 addresses without brackets.
+		if i := strings.LastIndex(addr, ":"); i > 0 && net.ParseIP(addr[:i]) != nil {
+			addr = net.JoinHostPort(addr[:i], addr[i+1:])
+		}
+		*a = append(*a, addr)
+	}
+	return nil
+}
+
+// complete checks the addresses, and applies the default.
+func (a *addresses) complete() error {
+	for _, addr := range *a {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			return fmt.Errorf("-addr: %q is not HOST:PORT", addr)
+		}
+	}
+	if len(*a) == 0 {
+		*a = addresses{fmt.Sprintf("127.0.0.1:%d", defaultPort)}
+	}
+	return nil
+}

@@ -16,8 +16,9 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/form"
+	"github.com/tidwall/resp"
+
 	"github.com/redoubtdb/redoubt/jepsen/proc"
-	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/resp/client"
 )
 
@@ -136,9 +137,6 @@ func TestWithACluster(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	t.Run("a large hash whose fields expire", func(t *testing.T) {
-		importTimedHash(t, ports.Addr(0))
-	})
 }
 
 // underInterrupts presses Ctrl-C again and again while f runs.
@@ -181,32 +179,13 @@ func startHeldUp(t *testing.T, s *settings, i int) (goOn func()) {
 	}
 }
 
-// importTimedHash imports a hash in parts: first with too little memory for it, then with enough.
-func importTimedHash(t *testing.T, addr string) {
-	const fields, fieldBytes = 200, 100_000 // more than maxmemory and the parts in flight together
-	expires := time.Now().Add(time.Hour).UnixMilli()
-	file := writeVersion(t, rdb.VersionValkey, func(w *rdb.Writer) {
-		w.Begin(rdb.TimedHash, []byte("hash"), fields)
-		for i := range fields {
-			w.Element(rdb.Element{A: fmt.Append(nil, i), B: make([]byte, fieldBytes), Expire: expires})
-		}
-	})
-	target := connect(t, addr)
-	must(t, target, "CONFIG", "SET", "maxmemory", "7mb", "maxmemory-policy", "allkeys-random")
-	err := open(t, file, addr).load(t.Context())
-	if n := must(t, target, "HLEN", "hash").Integer(); n != 0 || err == nil {
-		t.Fatalf("the hash has %d of its %d fields: %v", n, fields, err)
-	}
-	must(t, target, "CONFIG", "SET", "maxmemory", "0")
-	if err := open(t, file, addr).load(t.Context()); err != nil {
+func must(t *testing.T, c *client.Conn, words ...string) resp.Value {
+	t.Helper()
+	v, err := c.Ask(words...)
+	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range fields {
-		got := must(t, target, "HPEXPIRETIME", "hash", "FIELDS", "1", strconv.Itoa(i)).Array()[0]
-		if int64(got.Integer()) != expires {
-			t.Fatalf("field %d expires at %v, want %d", i, got, expires)
-		}
-	}
+	return v
 }
 
 // Three machines use the same port, and the program knows only the node on the first.

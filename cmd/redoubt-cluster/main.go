@@ -16,6 +16,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/load"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
@@ -35,7 +36,8 @@ func commands() []*cli.Command {
 			unmoved("rebalance", "spread the slots over all masters"),
 		),
 		category("Copy data",
-			unmoved("import", "load RDB files, or the directories of stopped nodes"),
+			load.RestoreCommand(),
+			load.ImportCommand(),
 		),
 		category("Repair",
 			unmoved("recover", "go on without nodes that are lost for good"),

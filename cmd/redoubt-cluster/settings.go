@@ -42,7 +42,7 @@ const (
 )
 
 func runUnmoved(args []string) error {
-	anyCluster := map[string]func([]string) error{"import": runImport, "recover": runRecover}
+	anyCluster := map[string]func([]string) error{"recover": runRecover}
 	if do := anyCluster[args[0]]; do != nil {
 		if err := do(args[1:]); !errors.Is(err, flag.ErrHelp) {
 			return err

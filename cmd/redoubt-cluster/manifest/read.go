@@ -13,7 +13,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"sync/atomic"
 
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -42,7 +41,7 @@ type Backup struct {
 }
 
 // Open opens a backup's directory or tar file.
-func Open(name string) (*Backup, error) {
+func Open(ctx context.Context, name string) (*Backup, error) {
 	file, err := os.Open(name)
 	if err != nil {
 		return nil, err
@@ -57,20 +56,36 @@ func Open(name string) (*Backup, error) {
 		return open(file, (*Backup).listTar)
 	}
 	defer file.Close()
-	return OpenStream(file) // a named pipe
+	return OpenStream(ctx, file) // a named pipe
 }
 
 // OpenStream opens a tar file that can be read only once, by copying it to a temporary file.
-func OpenStream(r io.Reader) (*Backup, error) {
+func OpenStream(ctx context.Context, r io.Reader) (*Backup, error) {
 	file, err := temporaryFile()
 	if err != nil {
 		return nil, err
 	}
-	if _, err := io.Copy(file, r); err != nil {
+	copied := make(chan error, 1)
+	go func() { // a read of a pipe cannot be interrupted; the next write fails
+		_, err := io.Copy(file, struct{ io.Reader }{r})
+		copied <- err
+	}()
+	select {
+	case err = <-copied:
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	}
+	if err != nil {
 		file.Close()
 		return nil, fmt.Errorf("copying the backup to a temporary file in TMPDIR: %w", err)
 	}
 	return open(file, (*Backup).listTar)
+}
+
+// IsBackup reports whether there is a directory with a manifest at dir.
+func IsBackup(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, ManifestFile))
+	return err == nil
 }
 
 // open makes a Backup of the files that list finds in from, and takes over closing from.
@@ -104,7 +119,7 @@ func fault(name string, err error) error { return fmt.Errorf("file %q: %w", name
 var errNoManifest = fmt.Errorf("%w, so this is no backup, or one that was not finished", ErrMissing)
 
 func (b *Backup) listDirectory(dir *os.File) error {
-	if _, err := os.Lstat(filepath.Join(dir.Name(), ManifestFile)); errors.Is(err, os.ErrNotExist) {
+	if !IsBackup(dir.Name()) {
 		return fault(ManifestFile, errNoManifest)
 	}
 	entries, err := dir.ReadDir(maxFiles + 1) // with one more, some file is foreign
@@ -208,11 +223,13 @@ func (b *Backup) readManifest() error {
 }
 
 // Verify reads all files once. It checks their checksums, that they can be parsed, and that each
-// group has as many keys as the manifest says. It adds the bytes that it reads to done.
-func (b *Backup) Verify(ctx context.Context, done *atomic.Int64) error {
+// group has as many keys as the manifest says. It tells progress how many bytes it has read.
+func (b *Backup) Verify(ctx context.Context, progress func(done int64)) error {
+	w := &watched{ctx: ctx, progress: progress}
 	for _, f := range b.Files {
 		sum := sha256.New()
-		in := io.TeeReader(&watched{ctx, b.Reader(f.Name), done}, sum)
+		w.r = b.Reader(f.Name)
+		in := io.TeeReader(w, sum)
 		parsed := b.parse(f.Name, in)
 		if _, err := io.Copy(io.Discard, in); err != nil {
 			return fault(f.Name, err)
@@ -251,9 +268,10 @@ func (b *Backup) parse(name string, in io.Reader) error {
 
 // watched counts the bytes that are read, and ends with its context.
 type watched struct {
-	ctx  context.Context
-	r    io.Reader
-	done *atomic.Int64
+	ctx      context.Context
+	r        io.Reader
+	done     int64
+	progress func(done int64)
 }
 
 func (w *watched) Read(p []byte) (int, error) {
@@ -261,6 +279,7 @@ func (w *watched) Read(p []byte) (int, error) {
 		return 0, context.Cause(w.ctx)
 	}
 	n, err := w.r.Read(p)
-	w.done.Add(int64(n))
+	w.done += int64(n)
+	w.progress(w.done)
 	return n, err
 }

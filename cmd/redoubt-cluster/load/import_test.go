@@ -1,19 +1,23 @@
-package main
+package load
 
 import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/tidwall/resp"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/resp/client"
@@ -181,18 +185,22 @@ func open(t *testing.T, file, addr string) *importer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := &importOptions{}
-	im := &importer{importOptions: o, file: f, size: info.Size(), began: time.Now(),
-		target: &target{access: &o.access, seeds: []string{addr}}}
-	if err := im.target.refresh(t.Context()); err != nil {
+	j := &job{access: access.Access{Addrs: []string{addr}}, progress: show.NewProgress()}
+	if err := j.connect(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	im := j.add(io.NewSectionReader(f, 0, info.Size()), file, nil)
+	im.limits = importLimits{} // all values are built from parts
 	return im
+}
+
+func runImport(t *testing.T, args []string) error {
+	return ImportCommand().Run(t.Context(), append([]string{"import"}, args...))
 }
 
 func connect(t *testing.T, addr string) *client.Conn {
 	t.Helper()
-	c, err := new(access).dial(t.Context(), addr)
+	c, err := new(access.Access).Dial(t.Context(), addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +229,7 @@ func TestImportWithoutACluster(t *testing.T) {
 	if err := os.WriteFile(file, []byte("REDIS0011"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := runImport([]string{file, "--addr", addr}); err == nil ||
+	if err := runImport(t, []string{file, "--addr", addr}); err == nil ||
 		!strings.Contains(err.Error(), "--addr HOST:PORT") {
 		t.Errorf("the error is %v", err)
 	}
@@ -270,7 +278,7 @@ func TestImportOfSomeSlots(t *testing.T) {
 	must(t, source, "MSET", "a", "old", "b", "old", "c", "old", "d", "old") // 15495, 3300, 7365, 11298
 	must(t, source, "SAVE")
 	must(t, target, "SET", "c", "new")
-	err := runImport([]string{
+	err := runImport(t, []string{
 		filepath.Join(dir, "dump.rdb"), "--addr", to.Addr, "--slots", "15495,0-5460",
 	})
 	if err != nil {
@@ -327,11 +335,11 @@ func TestImportOfSeveralFiles(t *testing.T) {
 		}))
 	}
 	must(t, target, "SET", "b", "old")
-	if err := runImport(args); err == nil || !strings.Contains(err.Error(), args[3]) {
+	if err := runImport(t, args); err == nil || !strings.Contains(err.Error(), args[3]) {
 		t.Errorf("the error does not name the second file: %v", err)
 	}
 	must(t, target, "DEL", "b")
-	if err := runImport(args); err != nil { // it fails if the first attempt has loaded anything
+	if err := runImport(t, args); err != nil { // it fails if the first attempt has loaded anything
 		t.Fatal(err)
 	}
 	if n := must(t, target, "DBSIZE").Integer(); n != 2 {
@@ -361,7 +369,7 @@ func TestImportOfAppendOnlyFiles(t *testing.T) {
 		if err := errors.Join(err, os.WriteFile(path, append(head, c.tail...), 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		err = runImport([]string{"--addr", to.Addr, path})
+		err = runImport(t, []string{"--addr", to.Addr, path})
 		loaded := must(t, target, "DEL", "a").Integer() == 1
 		if loaded != (c.want == "") || loaded != (err == nil) ||
 			err != nil && !strings.Contains(err.Error(), c.want) {
@@ -384,11 +392,40 @@ func TestImportReportsEvictedKeys(t *testing.T) {
 		}
 	})}
 	must(t, target, "CONFIG", "SET", "maxmemory", "16mb", "maxmemory-policy", "allkeys-random")
-	if err := runImport(args); err == nil || !strings.Contains(err.Error(), "are gone again") {
+	if err := runImport(t, args); err == nil || !strings.Contains(err.Error(), "are gone again") {
 		t.Errorf("with %d of the keys: %v", must(t, target, "DBSIZE").Integer(), err)
 	}
 	must(t, target, "CONFIG", "SET", "maxmemory", "1gb")
-	if err := runImport(args); err != nil {
+	if err := runImport(t, args); err != nil {
 		t.Errorf("with room for all: %v", err)
+	}
+}
+
+// A hash whose fields expire is built from parts: with too little memory for it, then with enough.
+func TestLargeHashWithTimes(t *testing.T) {
+	addr := loneNode(t, server(t)).Addr(0)
+	const fields, fieldBytes = 200, 100_000 // more than maxmemory and the parts in flight together
+	expires := time.Now().Add(time.Hour).UnixMilli()
+	file := writeVersion(t, rdb.VersionValkey, func(w *rdb.Writer) {
+		w.Begin(rdb.TimedHash, []byte("hash"), fields)
+		for i := range fields {
+			w.Element(rdb.Element{A: fmt.Append(nil, i), B: make([]byte, fieldBytes), Expire: expires})
+		}
+	})
+	target := connect(t, addr)
+	must(t, target, "CONFIG", "SET", "maxmemory", "7mb", "maxmemory-policy", "allkeys-random")
+	err := open(t, file, addr).load(t.Context())
+	if n := must(t, target, "HLEN", "hash").Integer(); n != 0 || err == nil {
+		t.Fatalf("the hash has %d of its %d fields: %v", n, fields, err)
+	}
+	must(t, target, "CONFIG", "SET", "maxmemory", "0")
+	if err := open(t, file, addr).load(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for i := range fields {
+		got := must(t, target, "HPEXPIRETIME", "hash", "FIELDS", "1", strconv.Itoa(i)).Array()[0]
+		if int64(got.Integer()) != expires {
+			t.Fatalf("field %d expires at %v, want %d", i, got, expires)
+		}
 	}
 }

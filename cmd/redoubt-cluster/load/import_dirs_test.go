@@ -1,4 +1,4 @@
-package main
+package load
 
 import (
 	"errors"
@@ -18,10 +18,7 @@ import (
 )
 
 func TestImportDirectories(t *testing.T) {
-	server, err := proc.Build(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	server := server(t)
 	for _, name := range []string{
 		"format1/cluster", "format1/lone", "format2/fresh", "format2/lone", "format2/clean",
 		"format2/killed", "format2/bolt", "format2/migrating", "format2/takeover", "format2/rebuild",
@@ -138,10 +135,7 @@ func TestImportDirectories(t *testing.T) {
 // A replica is forgotten while it is down, and its master is lost. It returns and begins anew, and
 // the import gives it back the keys that it has set aside, while it runs.
 func TestImportSetAside(t *testing.T) {
-	server, err := proc.Build(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	server := server(t)
 	c, err := proc.New(server, t.TempDir(), 3, "--cluster-node-timeout", "1000")
 	if err != nil {
 		t.Fatal(err)
@@ -209,7 +203,7 @@ func loneNode(t *testing.T, server string) *proc.Cluster {
 // imports runs the command, which must fail with a text, or succeed if that is empty.
 func imports(t *testing.T, to *proc.Cluster, failure string, args ...string) {
 	t.Helper()
-	err := runImport(append([]string{"--addr", to.Addr(0)}, args...))
+	err := runImport(t, append([]string{"--addr", to.Addr(0)}, args...))
 	if (err == nil) != (failure == "") || err != nil && !strings.Contains(err.Error(), failure) {
 		t.Fatalf("the import ends with %v, want %q", err, failure)
 	}

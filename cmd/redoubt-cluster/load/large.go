@@ -1,4 +1,4 @@
-package main
+package load
 
 import (
 	"context"
@@ -79,12 +79,9 @@ func isThere(ctx context.Context, s *sender, v rdb.Value) (there bool, err error
 // partsNames returns the name of the temporary key for each attempt. Their hash tag puts them in
 // the same slot as key.
 func partsNames(key []byte) (names [largeAttempts][]byte) {
-	sum, slot, tag := crc64.Checksum(key, crc64.MakeTable(crc64.ECMA)), slotmap.KeySlot(key), 0
-	for slotmap.KeySlot([]byte(strconv.Itoa(tag))) != slot {
-		tag++
-	}
+	sum, tag := crc64.Checksum(key, crc64.MakeTable(crc64.ECMA)), tagOf(slotmap.KeySlot(key))
 	for attempt := range names {
-		names[attempt] = fmt.Appendf(nil, "redoubt-import:%016x:%d:{%d}", sum, attempt, tag)
+		names[attempt] = fmt.Appendf(nil, "redoubt-import:%016x:%d:{%s}", sum, attempt, tag)
 	}
 	return names
 }
@@ -184,10 +181,10 @@ func (b *builder) rename() error {
 	}
 	b.clear()
 	switch {
-	case again: // the rename of an earlier attempt succeeded
-		b.loaded.Add(1)
 	case b.keep:
 		b.kept.Add(1)
+	case again: // the rename of an earlier attempt succeeded
+		b.loaded.Add(1)
 	default:
 		return errors.New("it has been made by somebody else meanwhile")
 	}

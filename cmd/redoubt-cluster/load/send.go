@@ -1,14 +1,11 @@
-package main
+package load
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/tidwall/resp"
@@ -30,8 +27,10 @@ type request struct {
 	slot   uint16
 	key    string
 	text   []byte // as it is sent
-	lastMs int64  // of EXISTS: rdb.Value.LastMs
 	unsure bool   // it was sent before, and may have run
+
+	want        *wanted // in the third pass: the key as the file has it
+	answerBytes int     // the size of its answer, if that is known and may be large
 }
 
 // newRequest makes a request. Words are strings, bytes and integers.
@@ -42,161 +41,20 @@ func newRequest(db int, key []byte, words ...any) *request {
 	}
 }
 
-// answered handles the final answer to a request. An error ends the import.
+// answered handles the final answer to a request. An error ends the pass.
 type answered func(*request, resp.Value) error
-
-// target is the cluster that keys are imported into.
-type target struct {
-	access *access
-
-	mu     sync.Mutex // guards what is below
-	seeds  []string   // nodes to ask
-	owners [slotmap.SlotCount]string
-	read   time.Time // when owners was last refreshed
-}
-
-// refresh reads the owners of the slots anew, unless another worker has done so just now.
-func (t *target) refresh(ctx context.Context) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if time.Since(t.read) < retryPause {
-		return nil
-	}
-	var failed error
-	for _, addr := range t.seeds {
-		owners, all, err := t.access.slots(ctx, addr)
-		if err != nil {
-			failed = errors.Join(failed, err)
-			continue
-		}
-		t.owners, t.read = owners, time.Now()
-		for _, seed := range t.seeds {
-			if !slices.Contains(all, seed) {
-				all = append(all, seed)
-			}
-		}
-		t.seeds = all
-		return nil
-	}
-	return failed
-}
-
-// nodes returns the addresses of all known nodes.
-func (t *target) nodes() []string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.seeds
-}
-
-func (t *target) owner(slot uint16) string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.owners[slot]
-}
-
-// slots asks a node who has which slots, and which nodes there are.
-func (a *access) slots(ctx context.Context, addr string) (
-	owners [slotmap.SlotCount]string, all []string, err error,
-) {
-	c, err := a.dial(ctx, addr)
-	if err != nil {
-		return owners, nil, err
-	}
-	defer c.Close()
-	reply, err := c.Ask("CLUSTER", "SLOTS")
-	if fromStandalonePort(err) {
-		for slot := range owners { // a standalone port takes all keys
-			owners[slot] = addr
-		}
-		return owners, []string{addr}, nil
-	}
-	if err != nil {
-		return owners, nil, err
-	}
-	host, _, _ := net.SplitHostPort(addr)
-	for _, r := range reply.Array() {
-		parts := r.Array()
-		if len(parts) < 3 {
-			return owners, nil, fmt.Errorf("CLUSTER SLOTS answers %s", reply)
-		}
-		for i, node := range parts[2:] {
-			at := node.Array()
-			if len(at) < 2 {
-				return owners, nil, fmt.Errorf("CLUSTER SLOTS answers %s", reply)
-			}
-			name := at[0].String()
-			if at[0].IsNull() || name == "" || name == "?" { // means the host that we asked
-				name = host
-			}
-			node := net.JoinHostPort(name, strconv.Itoa(at[1].Integer()))
-			if !slices.Contains(all, node) {
-				all = append(all, node)
-			}
-			last := min(parts[1].Integer(), slotmap.SlotCount-1)
-			// the first is the master
-			for slot := parts[0].Integer(); i == 0 && slot <= last; slot++ {
-				owners[slot] = node
-			}
-		}
-	}
-	return owners, all, nil
-}
-
-// isEmpty reports whether no master has any key.
-func (t *target) isEmpty(ctx context.Context) (bool, error) {
-	t.mu.Lock()
-	masters := slices.Compact(slices.Sorted(slices.Values(t.owners[:])))
-	t.mu.Unlock()
-	for _, addr := range masters {
-		if addr == "" {
-			return false, errors.New("there are slots that no master has: " +
-				"form the cluster first, or send a single node CLUSTER ADDSLOTSRANGE 0 16383")
-		}
-		c, err := t.access.dial(ctx, addr)
-		if err != nil {
-			return false, err
-		}
-		defer c.Close()
-		keyspace, err := c.Text("INFO", "keyspace")
-		if err != nil || strings.Contains(keyspace, "keys=") {
-			return false, err
-		}
-	}
-	return true, nil
-}
-
-// ask runs a command without keys on the first node that answers.
-func (t *target) ask(ctx context.Context, words ...string) (resp.Value, error) {
-	err := errors.New("no node answers")
-	for _, addr := range t.nodes() {
-		var c *client.Conn
-		if c, err = t.access.dial(ctx, addr); err != nil {
-			continue
-		}
-		defer c.Close()
-		return c.Ask(words...)
-	}
-	return resp.Value{}, err
-}
-
-// hasDatabase returns an error unless the cluster accepts SELECT db.
-func (t *target) hasDatabase(ctx context.Context, db int) error {
-	_, err := t.ask(ctx, "SELECT", strconv.Itoa(db))
-	if err != nil {
-		return fmt.Errorf("the file has keys in database %d, which the cluster does not give: %w. "+
-			"Start its nodes with --databases %d", db, err, db+1)
-	}
-	return nil
-}
 
 // sender sends requests of one goroutine.
 type sender struct {
-	target *target
-	links  map[string]*link // by address
-	out    []byte           // what is being sent; kept for its memory
+	target   *target
+	patience time.Duration    // how long it tries without any progress
+	links    map[string]*link // by address
+	out      []byte           // what is being sent; kept for its memory
 }
 
-func newSender(t *target) *sender { return &sender{target: t, links: map[string]*link{}} }
+func newSender(t *target) *sender {
+	return &sender{target: t, patience: retryTimeout, links: map[string]*link{}}
+}
 
 func (s *sender) close() {
 	for addr := range s.links {
@@ -230,7 +88,7 @@ func (l *link) checkDatabases(requests []*request) error {
 func (s *sender) send(ctx context.Context, requests []*request, answered answered) error {
 	last := time.Now()
 	for {
-		if ctx.Err() != nil { // the import has ended: send nothing more
+		if ctx.Err() != nil { // the pass has ended: send nothing more
 			return context.Cause(ctx)
 		}
 		left, cause, err := s.round(ctx, requests, answered)
@@ -240,10 +98,9 @@ func (s *sender) send(ctx context.Context, requests []*request, answered answere
 		if len(left) < len(requests) {
 			last = time.Now()
 		}
-		if time.Since(last) > retryTimeout {
-			return fmt.Errorf("no success for %v: %w (if a group has no master, raft_pending in "+
-				"INFO raft says so on its nodes: see \"A majority is lost\" in docs/runbook.md)",
-				retryTimeout, cause)
+		if time.Since(last) > s.patience {
+			return fmt.Errorf("no success in slot %d for %v: %w (redoubt-cluster status tells why)",
+				left[0].slot, s.patience, cause)
 		}
 		requests = left
 		select {
@@ -256,7 +113,7 @@ func (s *sender) send(ctx context.Context, requests []*request, answered answere
 }
 
 // round sends all requests once. It returns those that have to be sent again, and a reason; or an
-// error that ends the import.
+// error that ends the pass.
 func (s *sender) round(ctx context.Context, requests []*request, answered answered) (
 	again []*request, cause, err error,
 ) {
@@ -318,7 +175,7 @@ func (s *sender) write(ctx context.Context, addr string, requests []*request) er
 	}
 	l := s.links[addr]
 	if l == nil {
-		c, err := s.target.access.dial(ctx, addr)
+		c, err := s.target.access.Dial(ctx, addr)
 		if err != nil {
 			return err
 		}
@@ -338,7 +195,7 @@ func (s *sender) write(ctx context.Context, addr string, requests []*request) er
 		}
 		s.out = append(s.out, r.text...)
 	}
-	if err := l.Send(s.out, retryTimeout).Err; err != nil {
+	if err := l.Send(s.out, s.patience).Err; err != nil {
 		s.drop(addr)
 		for _, r := range requests {
 			r.unsure = true

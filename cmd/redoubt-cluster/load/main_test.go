@@ -1,0 +1,33 @@
+package load
+
+import (
+	"log"
+	"os"
+	"sync"
+	"testing"
+
+	"github.com/redoubtdb/redoubt/jepsen/proc"
+)
+
+// buildServer builds the server once for all tests.
+var buildServer func() (string, error)
+
+func TestMain(m *testing.M) {
+	dir, err := os.MkdirTemp("", "redoubt-load-")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	buildServer = sync.OnceValues(func() (string, error) { return proc.Build(dir) })
+	m.Run()
+}
+
+// server returns the path of redoubt-server.
+func server(t *testing.T) string {
+	t.Helper()
+	path, err := buildServer()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}

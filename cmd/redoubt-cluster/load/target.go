@@ -1,0 +1,229 @@
+package load
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tidwall/resp"
+
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
+	"github.com/redoubtdb/redoubt/resp/client"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// target is the cluster that keys are loaded into.
+type target struct {
+	access *access.Access
+
+	mu     sync.Mutex // guards what is below
+	seeds  []string   // nodes to ask
+	owners [slotmap.SlotCount]string
+	read   time.Time // when owners was last refreshed
+}
+
+// refresh reads the owners of the slots anew, unless another worker has done so just now.
+func (t *target) refresh(ctx context.Context) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if time.Since(t.read) < retryPause {
+		return nil
+	}
+	var failed error
+	for _, addr := range t.seeds {
+		owners, all, err := t.slots(ctx, addr)
+		if err != nil {
+			failed = errors.Join(failed, err)
+			continue
+		}
+		t.owners, t.read = owners, time.Now()
+		for _, seed := range t.seeds {
+			if !slices.Contains(all, seed) {
+				all = append(all, seed)
+			}
+		}
+		t.seeds = all
+		return nil
+	}
+	return failed
+}
+
+// nodes returns the addresses of all known nodes.
+func (t *target) nodes() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.seeds
+}
+
+func (t *target) owner(slot uint16) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.owners[slot]
+}
+
+// slots asks a node who has which slots, and which nodes there are.
+func (t *target) slots(ctx context.Context, addr string) (
+	owners [slotmap.SlotCount]string, all []string, err error,
+) {
+	c, err := t.access.Dial(ctx, addr)
+	if err != nil {
+		return owners, nil, err
+	}
+	defer c.Close()
+	reply, err := c.Ask("CLUSTER", "SLOTS")
+	if access.FromStandalonePort(err) {
+		for slot := range owners { // a standalone port takes all keys
+			owners[slot] = addr
+		}
+		return owners, []string{addr}, nil
+	}
+	if err != nil {
+		return owners, nil, err
+	}
+	host, _, _ := net.SplitHostPort(addr)
+	for _, r := range reply.Array() {
+		parts := r.Array()
+		if len(parts) < 3 {
+			return owners, nil, fmt.Errorf("CLUSTER SLOTS answers %s", reply)
+		}
+		for i, node := range parts[2:] {
+			at := node.Array()
+			if len(at) < 2 {
+				return owners, nil, fmt.Errorf("CLUSTER SLOTS answers %s", reply)
+			}
+			name := at[0].String()
+			if at[0].IsNull() || name == "" || name == "?" { // means the host that we asked
+				name = host
+			}
+			node := net.JoinHostPort(name, strconv.Itoa(at[1].Integer()))
+			if !slices.Contains(all, node) {
+				all = append(all, node)
+			}
+			last := min(parts[1].Integer(), slotmap.SlotCount-1)
+			// the first is the master
+			for slot := parts[0].Integer(); i == 0 && slot <= last; slot++ {
+				owners[slot] = node
+			}
+		}
+	}
+	return owners, all, nil
+}
+
+// masters returns the owners of slots, each with the first of those slots that it has. Slots that
+// nobody has are those of "".
+func (t *target) masters(slots []slotmap.Range) map[string]uint16 {
+	all := map[string]uint16{}
+	for slot := range slotmap.SlotsOf(slots) {
+		if _, known := all[t.owner(slot)]; !known {
+			all[t.owner(slot)] = slot
+		}
+	}
+	return all
+}
+
+// allSlots is the whole slot space.
+var allSlots = []slotmap.Range{{End: slotmap.SlotCount - 1}}
+
+// serves returns an error unless each of the slots has a master that answers a read.
+func (t *target) serves(ctx context.Context, slots []slotmap.Range) error {
+	var reads []*request
+	for addr, slot := range t.masters(slots) {
+		if addr == "" {
+			return fmt.Errorf("there are slots that no master has, such as %d: form the cluster first "+
+				"with redoubt-cluster create, or send a single node CLUSTER ADDSLOTSRANGE 0 16383", slot)
+		}
+		key := []byte(tagOf(slot))
+		reads = append(reads, newRequest(0, key, "EXISTS", key))
+	}
+	s := newSender(t)
+	defer s.close()
+	s.patience = electionWait
+	// An error that ends here, such as NOPERM, is an answer.
+	if err := s.send(ctx, reads, func(*request, resp.Value) error { return nil }); err != nil {
+		return fmt.Errorf("the cluster does not serve all slots: %w", err)
+	}
+	return nil
+}
+
+// electionWait is how long the check of a cluster waits for a group without a master.
+const electionWait = 10 * time.Second
+
+// tagOf returns a short text whose slot is the given one.
+func tagOf(slot uint16) string {
+	tag := 0
+	for slotmap.KeySlot([]byte(strconv.Itoa(tag))) != slot {
+		tag++
+	}
+	return strconv.Itoa(tag)
+}
+
+// isEmpty reports whether each master says that it has no key.
+func (t *target) isEmpty(ctx context.Context) bool {
+	for addr := range t.masters(allSlots) {
+		if addr == "" {
+			continue
+		}
+		keyspace, err := t.access.Call(ctx, addr, "INFO", "keyspace")
+		if err != nil || strings.Contains(keyspace.String(), "keys=") {
+			return false
+		}
+	}
+	return true
+}
+
+// dial connects to the first node that answers.
+func (t *target) dial(ctx context.Context) (c *client.Conn, err error) {
+	for _, addr := range t.nodes() {
+		if c, err = t.access.Dial(ctx, addr); err == nil || access.IsMistake(err) {
+			break
+		}
+	}
+	return c, err
+}
+
+// ask runs a command without keys on the first node that answers. It tries again through a
+// failover, so the command must be one that may run twice.
+func (t *target) ask(ctx context.Context, words ...string) (resp.Value, error) {
+	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
+	defer cancel()
+	var reply client.Reply
+	err := access.Poll(ctx, func() error {
+		c, err := t.dial(ctx)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		defer context.AfterFunc(ctx, c.Close)()
+		reply = c.Do(words...)
+		if again, _ := judge(reply.Value); again || client.Broken(reply) {
+			return reply.Err
+		}
+		return nil
+	})
+	if err == nil {
+		err = reply.Err
+	}
+	if err != nil {
+		err = fmt.Errorf("%s: %w", strings.Join(words[:min(len(words), 2)], " "), err)
+	}
+	return reply.Value, err
+}
+
+// hasDatabase returns an error if a node refuses SELECT db. Each node has its own number of
+// databases, and each replica may become a master.
+func (t *target) hasDatabase(ctx context.Context, db int) error {
+	for _, addr := range t.nodes() {
+		reply, err := t.access.Call(ctx, addr, "SELECT", strconv.Itoa(db))
+		if err != nil && reply.Type() == resp.Error {
+			return fmt.Errorf("there are keys in database %d, which the node at %s does not give: %w. "+
+				"Start all nodes with --databases %d or more", db, addr, err, db+1)
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,134 @@
+package load
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/manifest"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// Users are loaded after the keys, and last the one as whom the command is logged in: its old rules
+// may take the command's rights away.
+//
+// The user default always exists, so --replace and --keep do not apply to it. It is loaded only
+// where that can do nothing but narrow it: here it has no limits, and either no password or the old
+// ones. So a command never opens a cluster, and never changes the password that its operator has
+// just set.
+
+// userPlan says what becomes of some users.
+type userPlan struct {
+	load  []*slotmap.User
+	same  int      // how many the cluster has already, with the same rules
+	kept  int      // how many it has with other rules, and keeps
+	notes []string // for the operator
+}
+
+// planUsers compares users with those that the cluster has, as the first pass compares keys.
+func (j *job) planUsers(ctx context.Context, users []*slotmap.User) (*userPlan, error) {
+	if len(users) == 0 {
+		return &userPlan{}, nil
+	}
+	reply, err := j.target.ask(ctx, "ACL", "LIST")
+	if err != nil {
+		return nil, err
+	}
+	present := map[string]string{}
+	for _, line := range reply.Array() {
+		if u, ok := manifest.ParseUser(line.String()); ok {
+			present[u.Name] = u.Rules
+		}
+	}
+	return j.decideUsers(users, present)
+}
+
+// decideUsers is planUsers for the rules of the present users, by their names.
+func (j *job) decideUsers(users []*slotmap.User, present map[string]string) (*userPlan, error) {
+	p := &userPlan{}
+	var busy []string
+	for _, u := range users {
+		has, exists := present[u.Name]
+		switch {
+		case slices.Equal(rulesOf(has), rulesOf(u.Rules)):
+			p.same++
+		case u.Name == slotmap.DefaultUser && narrows(has, u.Rules):
+			p.load = append(p.load, u)
+			p.notes = append(p.notes, "the user default has its old password and rules again")
+		case u.Name == slotmap.DefaultUser:
+			p.kept++
+			p.notes = append(p.notes,
+				"the user default has another password or other limits here, and stays as it is")
+		case !exists, j.replace:
+			p.load = append(p.load, u)
+		case j.keep:
+			p.kept++
+		default:
+			busy = append(busy, fmt.Sprintf("%q", u.Name))
+		}
+	}
+	if len(busy) > 0 {
+		return nil, fmt.Errorf("the cluster has other users of these names: "+
+			"--replace overwrites them, --keep leaves them as they are: %s", strings.Join(busy, " "))
+	}
+	own := cmp.Or(j.access.User, slotmap.DefaultUser)
+	if i := slices.IndexFunc(p.load, func(u *slotmap.User) bool { return u.Name == own }); i >= 0 {
+		p.load = slices.Concat(p.load[:i], p.load[i+1:], p.load[i:i+1])
+	}
+	return p, nil
+}
+
+// rulesOf returns a user's rules without the flag sanitize-payload, which has no effect. Only the
+// space parts rules: a pattern may hold what Unicode calls white space.
+func rulesOf(text string) []string {
+	return slices.DeleteFunc(strings.Split(text, " "), func(rule string) bool {
+		return rule == "" || rule == "sanitize-payload"
+	})
+}
+
+// narrows reports whether a user with the rules has can get the rules old without letting in anybody
+// new, and without losing a password.
+func narrows(has, old string) bool {
+	passwords, rest := splitPasswords(has)
+	oldPasswords, _ := splitPasswords(old)
+	return rest == "on nopass ~* &* +@all" ||
+		rest == "on ~* &* +@all" && len(passwords) > 0 && slices.Equal(passwords, oldPasswords)
+}
+
+// splitPasswords returns the sorted hashes among a user's rules, and the other rules.
+func splitPasswords(text string) (hashes []string, rest string) {
+	var others []string
+	for _, rule := range rulesOf(text) {
+		if rule[0] == '#' {
+			hashes = append(hashes, rule)
+		} else {
+			others = append(others, rule)
+		}
+	}
+	slices.Sort(hashes)
+	return hashes, strings.Join(others, " ")
+}
+
+// noRights is the rule "reset" without the flag that it sets, sanitize-payload.
+const noRights = "resetpass resetkeys resetchannels clearselectors nocommands "
+
+// loadUsers carries a plan out, and prints what it has done.
+func (j *job) loadUsers(ctx context.Context, p *userPlan) error {
+	for _, u := range p.load {
+		words := append([]string{"ACL", "SETUSER", u.Name}, strings.Split(noRights+u.Rules, " ")...)
+		if _, err := j.target.ask(ctx, words...); err != nil {
+			return fmt.Errorf("the keys were loaded, but not the user %q: %w", u.Name, err)
+		}
+	}
+	if all := len(p.load) + p.same + p.kept; all > 0 {
+		fmt.Printf("Loaded %d of %s%s\n", len(p.load), show.Number(all, "user"),
+			counts(count{int64(p.same), "the same already"}, count{int64(p.kept), "left as they are"}))
+	}
+	for _, note := range p.notes {
+		fmt.Println("Note:", note)
+	}
+	return nil
+}
