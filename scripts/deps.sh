@@ -1,6 +1,6 @@
 #!/bin/sh
 # As root on Debian, installs what the tests compare with: redis-server, redis-cli, redis-check-rdb, tclsh and redis-py;
-# the frameworks Sidekiq, Celery and RQ; and ip, nft and mkfs.ext4, with which nodes get a network, NAT and disks of their own.
+# the frameworks Sidekiq, Celery and RQ; Prometheus and redis_exporter; and ip, nft and mkfs.ext4, with which nodes get a network, NAT and disks of their own.
 # For anybody else it only names the packages.
 set -eu
 packages=
@@ -15,6 +15,8 @@ for module in redis celery rq; do
   /usr/bin/python3 -c "import $module" 2>/dev/null || packages="$packages python3-$module"
 done
 want sidekiq ruby-sidekiq
+want prometheus prometheus
+want prometheus-redis-exporter prometheus-redis-exporter
 [ -z "$packages" ] && exit 0
 if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
   echo "some tests need these packages, by their names in Debian:$packages" >&2

@@ -18,6 +18,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/node"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-server/tuning"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-server/web"
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/persistence/collector"
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -133,6 +134,11 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	if err := node.Probe(network, cfg); err != nil {
 		return err
 	}
+	site, err := web.Open(web.Deps{Config: live, Machine: network, Listen: bus.ListenTCP, Log: log})
+	if err != nil {
+		return err
+	}
+	defer site.Close()
 	warnOfDump(cfg, log)
 	storage, err := persistence.OpenDir(".", cfg.Cluster.ConfigFile, log)
 	if err != nil {
@@ -156,11 +162,12 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	if err != nil {
 		return err
 	}
+	site.Show(shown(n))
 	// Tools that start servers in containers wait for these words of redis-server.
 	log.Info("* Ready to accept connections", "version", config.Version,
 		"port", cfg.Network.Port, "tls-port", cfg.TLS.Port,
 		"standalone-port", cfg.Standalone.Port, "standalone-tls-port", cfg.Standalone.TLSPort,
-		"sentinel-port", cfg.Standalone.SentinelPort, "id", n.Self())
+		"sentinel-port", cfg.Standalone.SentinelPort, "http-port", cfg.Network.HTTPPort, "id", n.Self())
 	notifySystemd(log, stateReady)
 	select {
 	case s := <-signals.started():
@@ -168,6 +175,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	case <-n.Done():
 	}
 	notifySystemd(log, stateStopping)
+	site.Stopping()
 	err = n.Err()
 	patience := max(cfg.Process.ShutdownTimeout, time.Second)
 	ctx, cancel := context.WithTimeout(context.Background(), patience)

@@ -77,6 +77,7 @@ func ownDirectives() map[string]string {
 		"standalone-timeout":       "ours",
 		"sentinel-master-names":    "ours",
 		"sentinel-port":            "ours",
+		"http-port":                "ours",
 
 		"commandlog-execution-slower-than":  "of Valkey 8.1, as the next ones",
 		"commandlog-slow-execution-max-len": "-",

@@ -126,8 +126,7 @@ func (s *Server) admitClient(nc net.Conn, kind portKind) {
 	s.stats.Connections.Add(1)
 	cfg := s.cfg.Load()
 	switch {
-	case cfg.Network.ProtectedMode && s.users().defaultUser.NeedsNoPassword() &&
-		!isLocal(nc.RemoteAddr()):
+	case s.ProtectsFrom(nc.RemoteAddr()):
 		s.turnAway(nc, errProtectedMode, kind.tls != nil)
 		return
 	case s.clientCount() >= cfg.Clients.Max:
@@ -142,6 +141,12 @@ func (s *Server) admitClient(nc net.Conn, kind portKind) {
 	} else {
 		go c.serve()
 	}
+}
+
+// ProtectsFrom reports whether protected mode turns a peer away.
+func (s *Server) ProtectsFrom(peer net.Addr) bool {
+	return s.cfg.Load().Network.ProtectedMode && s.users().defaultUser.NeedsNoPassword() &&
+		!isLocal(peer)
 }
 
 // mayLogStranger rate-limits log lines about unauthenticated clients, which could otherwise fill

@@ -226,7 +226,7 @@ func auth(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 // its present user.
 func (c *Conn) authenticate(name, password []byte) bool {
 	hash := acl.Hash(password)
-	known, u := c.findUser(string(name), hash)
+	known, u := c.srv.findUser(string(name), hash, c.awaitNewerMap)
 	if u == nil {
 		c.useUpTurn() // or thousands of strangers could go on at the same time
 		context := "toplevel"
@@ -245,8 +245,9 @@ func (c *Conn) authenticate(name, password []byte) bool {
 // findUser returns the user with this name and password, nil for none. Another node may just have
 // created the user or changed the password, so it waits for a newer map before it fails. The wait
 // does not depend on the name, so that it does not reveal which names exist.
-func (c *Conn) findUser(name, passwordHash string) (known *knownUsers, u *acl.User) {
-	s := c.srv
+func (s *Server) findUser(
+	name, passwordHash string, await func(newer <-chan struct{}) bool,
+) (known *knownUsers, u *acl.User) {
 	for {
 		newer := s.topology.Changed()
 		known = s.users()
@@ -257,7 +258,7 @@ func (c *Conn) findUser(name, passwordHash string) (known *knownUsers, u *acl.Us
 		if u != nil && u.Accepts(passwordHash) {
 			return known, u
 		}
-		if len(known.m.Nodes()) < 2 || !c.awaitNewerMap(newer) {
+		if len(known.m.Nodes()) < 2 || !await(newer) {
 			return known, nil
 		}
 	}

@@ -757,8 +757,13 @@ func (u caller) Refuse(spec *command.Spec, args [][]byte) (text string) {
 
 // noteDenied notes for ACL LOG that something was refused.
 func (s *Server) noteDenied(c *Conn, why acl.Denial, context, object, user string) {
-	event := acl.Event{Why: why, Context: context, Object: head(object), User: head(user)}
-	s.accounts.log.Add(event, head(c.line(nil)), int(s.cfg.Load().Security.ACLLogMax))
+	s.logDenied(c.line(nil), acl.Event{Why: why, Context: context, Object: object, User: user})
+}
+
+// logDenied adds an event to ACL LOG. client describes the connection, as CLIENT LIST does.
+func (s *Server) logDenied(client string, e acl.Event) {
+	e.Object, e.User = head(e.Object), head(e.User)
+	s.accounts.log.Add(e, head(client), int(s.cfg.Load().Security.ACLLogMax))
 }
 
 // maxNotedBytes limits the length of client-supplied keys and names in logs and CLIENT LIST.

@@ -85,6 +85,9 @@ func newPorts(
 	return ports, nil
 }
 
+// Frontend returns the frontend, or nil while it does not know the cluster's users yet.
+func (n *Node) Frontend() *server.Server { return n.frontend.Load() }
+
 // openClientPorts opens the ports that the frontend serves.
 func (n *Node) openClientPorts(ready <-chan struct{}) error {
 	c, s := n.Config.Load(), n.server

@@ -74,6 +74,17 @@ func (s *Store) Server() *tls.Config {
 	}}
 }
 
+// ServerForProbes is the present configuration for a connection that may come without a
+// certificate. The caller has to refuse such a client what tls-auth-clients would.
+func (s *Store) ServerForProbes() *tls.Config {
+	cfg := s.server.Load()
+	if cfg != nil && cfg.ClientAuth == tls.RequireAndVerifyClientCert {
+		cfg = cfg.Clone()
+		cfg.ClientAuth = tls.VerifyClientCertIfGiven
+	}
+	return cfg
+}
+
 // Client is how other servers are spoken to, nil without TLS. It fails without authorities: names
 // are not checked, so the system's authorities would let anybody pass as the other server.
 func (s *Store) Client() (*tls.Config, error) {

@@ -43,6 +43,7 @@ var meanings = map[string]string{
 	"databases": "works in a cluster too, and is 16 by default with a standalone port; see below",
 	"event-loop": "`no` gives each new plain TCP connection a goroutine, which costs more; " +
 		"it exists for comparison",
+	"http-port":       "[metrics, probes and the console](monitoring.md); 0 is none",
 	"raft-log-engine": "`wal` or `boltdb`; a group keeps the engine that it was made with",
 	"raft-snapshot-entries": "from the next start on, a snapshot is taken after so many entries, or " +
 		"256 MiB of them; above 1 GiB of snapshot both limits grow in proportion",

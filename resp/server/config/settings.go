@@ -28,6 +28,7 @@ type Network struct {
 	Bind           []string // addresses; a leading "-" means that it may be unavailable
 	BindSource     string   // source address for dialing other nodes; "": any
 	Port           int      // 0: none
+	HTTPPort       int      // of metrics, probes and the console; 0: none
 	UnixSocket     string
 	UnixSocketPerm fs.FileMode
 	ProtectedMode  bool

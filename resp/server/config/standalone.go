@@ -87,7 +87,7 @@ func (c *Config) defaultDatabases() {
 	}
 }
 
-// checkStandalone returns why the standalone and Sentinel ports cannot be opened, or nil.
+// checkStandalone returns why the standalone, Sentinel and HTTP ports cannot be opened, or nil.
 func (c *Config) checkStandalone() error {
 	if c.Standalone.SentinelPort != 0 && !c.Standalone.Open() {
 		return errLoneSentinel
@@ -98,7 +98,9 @@ func (c *Config) checkStandalone() error {
 	taken := map[int]string{
 		c.Cluster.BusPort: "the cluster bus", c.TLS.Port: "tls-port", c.Network.Port: "port",
 	}
-	for _, name := range []string{"standalone-port", "standalone-tls-port", "sentinel-port"} {
+	for _, name := range []string{
+		"standalone-port", "standalone-tls-port", "sentinel-port", "http-port",
+	} {
 		port := c.int(name)
 		if other, ok := taken[port]; ok && port != 0 {
 			return fmt.Errorf("%s and %s are both %d: give each a port of its own", name, other, port)

@@ -57,6 +57,7 @@ func TestStandaloneRefusals(t *testing.T) {
 		"--cluster-enabled no --standalone-port 7000": "port and tls-port are the standalone ports",
 		"--cluster-enabled no --replicaof a 6379":     "CLUSTER REPLICATE",
 		"--sentinel monitor mymaster a 6379 2":        "give each node a sentinel-port",
+		"--http-port 6379":                            "http-port and port",
 		"--sentinel-port 26379":                       "sentinel-port needs",
 		"--sentinel-master-names a b,c":               "names of letters",
 		"--standalone-timeout 30":                     "between 100 and",

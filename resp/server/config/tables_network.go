@@ -35,6 +35,7 @@ func networkDirectives() []directive {
 		special("bind", "* -::*", parseBind).with(immutable),
 		text("bind-source-addr", ""),
 		integer("port", "6379", 0, maxPort).with(immutable),
+		integer("http-port", "0", 0, maxPort).with(immutable),
 		integer("tcp-backlog", "511", 0, maxInt32).with(immutable).says(noteOS).unless("511"),
 		integer("socket-mark-id", "0", 0, maxUint32).with(immutable).says(noteOS).unless("0"),
 		text("unixsocket", "").with(immutable).says(noteLater).unless(""),
