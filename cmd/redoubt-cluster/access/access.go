@@ -16,6 +16,8 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v3"
+
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
 )
 
 const (
@@ -152,24 +154,36 @@ func ParseAddr(text string) (string, error) {
 	return net.JoinHostPort(cmp.Or(host, "127.0.0.1"), fmt.Sprint(number)), nil
 }
 
-// RedisCLI returns the flags that redis-cli needs to connect, each followed by a space.
-func (a *Access) RedisCLI() (words string) {
-	if a.User != "" {
-		words += "--user " + a.User + " "
+// Arguments returns the flags with which a suggested command connects as this one does. They lack
+// the address and the password. redis-cli takes them too.
+func (a *Access) Arguments() (words []string) {
+	add := func(flag, value string) {
+		if value != "" {
+			words = append(words, flag, value)
+		}
 	}
-	if a.Password != "" {
-		words += "--askpass "
-	}
+	add("--user", a.User)
 	if !a.TLS {
 		return words
 	}
-	words += "--tls "
-	for _, f := range [][2]string{
-		{"--cacert", a.CACert}, {"--cert", a.Cert}, {"--key", cmp.Or(a.Key, a.Cert)},
-	} {
-		if f[1] != "" {
-			words += f[0] + " " + f[1] + " "
-		}
+	words = append(words, "--tls")
+	add("--cacert", a.CACert)
+	add("--cert", a.Cert)
+	add("--key", cmp.Or(a.Key, a.Cert))
+	add("--sni", a.SNI)
+	if a.Insecure {
+		words = append(words, "--insecure")
+	}
+	return words
+}
+
+// RedisCLI returns the flags that redis-cli needs to connect, each followed by a space.
+func (a *Access) RedisCLI() (words string) {
+	if a.Password != "" {
+		words = "--askpass "
+	}
+	for _, word := range a.Arguments() {
+		words += show.Quote(word) + " "
 	}
 	return words
 }

@@ -49,6 +49,17 @@ func Plain(text string) string {
 	return b.String()
 }
 
+// Quote returns text as one word of a shell's command line.
+func Quote(text string) string {
+	special := func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_./:,=@+", r)
+	}
+	if text != "" && !strings.ContainsFunc(text, special) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
 // IsTerminal reports whether f is a terminal that understands escape sequences.
 func IsTerminal(f *os.File) bool {
 	return term.IsTerminal(int(f.Fd())) && os.Getenv("TERM") != "dumb"
@@ -82,4 +93,12 @@ func Confirm(ctx context.Context, question string) error {
 // UsageError adds to an error in a command line where to find help.
 func UsageError(cmd *cli.Command, err error) error {
 	return fmt.Errorf("%w: %s -h lists the flags", err, cmd.FullName())
+}
+
+// NoArguments is the ArgValidator of a command that takes only flags.
+func NoArguments(_ context.Context, cmd *cli.Command) error {
+	if cmd.Args().Present() {
+		return fmt.Errorf("%s has no use for %q", cmd.Name, cmd.Args().First())
+	}
+	return nil
 }

@@ -1,19 +1,19 @@
-package main
+package recovery
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/local"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -25,15 +25,9 @@ const silenceTimeout = 3 * time.Second
 // errOtherNode is returned when another node has taken a node's address.
 var errOtherNode = errors.New("another node answers at its address")
 
-// isSilent reports whether err says that nobody has answered. A TLS alert is an answer.
-func isSilent(err error) bool {
-	op, ok := errors.AsType[*net.OpError](err)
-	return ok && op.Op != "remote error"
-}
-
 // ask runs one command that changes nothing, on the node with that id, or on any for "".
 func (r *recovery) ask(addr, id string, words ...string) (string, error) {
-	c, err := r.access.dialWithin(context.Background(), addr, silenceTimeout)
+	c, err := r.access.DialWithin(context.Background(), addr, silenceTimeout)
 	if err != nil {
 		return "", err
 	}
@@ -47,30 +41,30 @@ func (r *recovery) ask(addr, id string, words ...string) (string, error) {
 }
 
 // members returns the nodes that r.entry lists.
-func (r *recovery) members() ([]member, error) {
+func (r *recovery) members() ([]access.Member, error) {
 	text, err := r.ask(r.entry, "", "CLUSTER", "NODES")
-	if fromStandalonePort(err) {
+	if access.FromStandalonePort(err) {
 		return nil, fmt.Errorf("%s is a standalone port: give --addr a node's cluster port", r.entry)
 	}
 	if err != nil {
 		return nil, err
 	}
-	all, err := parseMembers(text)
+	all, err := access.ParseMembers(text)
 	for i := range all {
-		if all[i].myself {
-			all[i].addr = r.entry
+		if all[i].Myself {
+			all[i].Addr = r.entry
 		}
 	}
-	slices.SortFunc(all, func(a, b member) int { return cmp.Compare(a.addr, b.addr) })
+	slices.SortFunc(all, func(a, b access.Member) int { return cmp.Compare(a.Addr, b.Addr) })
 	return all, err
 }
 
 // askEach returns each node's INFO raft, or why there is none.
-func (r *recovery) askEach(nodes []member) (infos []string, errs []error) {
+func (r *recovery) askEach(nodes []access.Member) (infos []string, errs []error) {
 	infos, errs = make([]string, len(nodes)), make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, m := range nodes {
-		wg.Go(func() { infos[i], errs[i] = r.ask(m.addr, m.id, "INFO", "raft") })
+		wg.Go(func() { infos[i], errs[i] = r.ask(m.Addr, m.ID, "INFO", "raft") })
 	}
 	wg.Wait()
 	return infos, errs
@@ -78,14 +72,14 @@ func (r *recovery) askEach(nodes []member) (infos []string, errs []error) {
 
 // findLost prints the nodes that do not answer, and checks the command line against them.
 func (r *recovery) findLost() error {
-	var all []member
+	var all []access.Member
 	var err error
-	for _, r.entry = range r.addrs {
+	for _, r.entry = range r.access.Addrs {
 		if all, err = r.members(); err == nil {
 			break
 		}
 	}
-	if isSilent(err) {
+	if access.IsSilent(err) {
 		return fmt.Errorf("%w: name a node that runs with --addr HOST:PORT", err)
 	}
 	if err != nil {
@@ -95,34 +89,36 @@ func (r *recovery) findLost() error {
 	for i, m := range all {
 		switch err := errs[i]; {
 		case err == nil:
-		case m.failed, isSilent(err), errors.Is(err, errOtherNode):
+		case errors.Is(err, access.ErrLoading):
+			return fmt.Errorf("node %s is not lost: %w", m.ID, err)
+		case m.Failed, access.IsSilent(err), errors.Is(err, errOtherNode):
 			r.lost = append(r.lost, m)
 		default:
-			return fmt.Errorf("node %s is not lost, but cannot be asked: %w", m.id, err)
+			return fmt.Errorf("node %s is not lost, but cannot be asked: %w", m.ID, err)
 		}
 	}
 	if len(r.lost) > 0 {
-		fmt.Printf("No answer from %d of %s:\n", len(r.lost), number(len(all), "node"))
+		fmt.Printf("No answer from %d of %s:\n", len(r.lost), show.Number(len(all), "node"))
 	}
 	for _, m := range r.lost {
-		fmt.Printf("  %s at %s\n", m.id, m.addr)
+		fmt.Printf("  %s at %s\n", m.ID, m.Addr)
 	}
 	return cmp.Or(r.checkNamed(all), r.findLocal(all))
 }
 
 // checkNamed returns an error unless --lost names exactly the nodes that do not answer. It may be
 // left out if questions are asked.
-func (r *recovery) checkNamed(all []member) error {
+func (r *recovery) checkNamed(all []access.Member) error {
 	missing := idsOf(r.lost)
 	for _, name := range r.named {
-		m, err := find(all, name)
+		m, err := access.Find(all, name)
 		if err != nil {
 			return fmt.Errorf("--lost: %w; leave out nodes that are forgotten already", err)
 		}
 		if !r.isLost(m) {
-			return fmt.Errorf("--lost: node %s is not lost: it answers at %s", m.id, m.addr)
+			return fmt.Errorf("--lost: node %s is not lost: it answers at %s", m.ID, m.Addr)
 		}
-		missing = slices.DeleteFunc(missing, func(id string) bool { return id == m.id })
+		missing = slices.DeleteFunc(missing, func(id string) bool { return id == m.ID })
 	}
 	if len(missing) > 0 && (r.yes || len(r.named) > 0) {
 		return fmt.Errorf("start the nodes that do not answer, or add --lost %s if they are gone "+
@@ -131,96 +127,66 @@ func (r *recovery) checkNamed(all []member) error {
 	return nil
 }
 
-func (r *recovery) isLost(m member) bool { return slices.Contains(idsOf(r.lost), m.id) }
+func (r *recovery) isLost(m access.Member) bool { return slices.Contains(idsOf(r.lost), m.ID) }
 
-func idsOf(nodes []member) (ids []string) {
+func idsOf(nodes []access.Member) (ids []string) {
 	for _, m := range nodes {
-		ids = append(ids, m.id)
+		ids = append(ids, m.ID)
 	}
 	return ids
 }
 
 // findLocal sets r.local if `up` has made the cluster on this machine: then the entry's directory
 // has a list of ports with its own.
-func (r *recovery) findLocal(all []member) error {
+func (r *recovery) findLocal(all []access.Member) error {
 	reply, err := r.call(r.entry, "CONFIG", "GET", "dir")
-	self := slices.IndexFunc(all, func(m member) bool { return m.myself })
+	self := slices.IndexFunc(all, func(m access.Member) bool { return m.Myself })
 	if err != nil || len(reply.Array()) != 2 || self < 0 {
 		return nil
 	}
-	dir := reply.Array()[1].String()
-	files, _ := filepath.Glob(filepath.Join(dir, portsPrefix+"*"))
-	for _, file := range files {
-		s := &settings{dir: dir}
-		s.base, _ = strconv.Atoi(strings.TrimPrefix(filepath.Base(file), portsPrefix))
-		if s.loadPorts() == nil && slices.Contains(s.ports, all[self].port) {
-			r.local = s
-		}
-	}
+	r.local = local.Find(reply.Array()[1].String(), all[self].Port)
 	for _, m := range r.lost {
-		if i := r.localIndex(m); i >= 0 {
-			if pid, err := pidOf(r.local, i); err == nil && isNode(r.local, i, pid) {
-				return fmt.Errorf("node %s still runs as process %d: end that first", m.id, pid)
-			}
+		if pid := r.local.Process(m.Addr); pid != 0 {
+			return fmt.Errorf("node %s still runs as process %d: end that first", m.ID, pid)
 		}
 	}
 	return nil
 }
 
-// localIndex returns a node's place among those that `up` starts, -1 if it has none.
-func (r *recovery) localIndex(m member) int {
-	if r.local == nil || !strings.HasPrefix(m.addr, "127.0.0.1:") {
-		return -1
-	}
-	return slices.Index(r.local.ports, m.port)
-}
-
-// dropLocal keeps `up` from starting lost nodes again. Their files move out of the way, since `add`
-// may use their ports.
+// dropLocal keeps `up` from starting lost nodes again.
 func (r *recovery) dropLocal() error {
 	for _, m := range r.lost {
-		s, i := r.local, r.localIndex(m)
-		if i < 0 {
+		if !r.local.Has(m.Addr) {
 			continue
 		}
-		aside := filepath.Join(s.dir, "lost-"+m.id)
-		if err := os.MkdirAll(aside, 0o755); err != nil {
+		aside, err := r.local.SetAside(m.Addr, "lost-"+m.ID)
+		if err != nil {
 			return err
 		}
-		for _, path := range []string{s.file(i, ".conf"), s.file(i, ".data")} {
-			err := os.Rename(path, filepath.Join(aside, filepath.Base(path)))
-			if err != nil && !errors.Is(err, os.ErrNotExist) {
-				return err
-			}
-		}
-		s.ports = slices.Delete(s.ports, i, i+1)
-		if err := s.savePorts(); err != nil {
-			return err
-		}
-		fmt.Printf("Moved the files of port %d to %s\n", m.port, aside)
+		fmt.Printf("Moved the files of port %d to %s\n", m.Port, aside)
 	}
 	return nil
 }
 
 // survey is the cluster at the beginning of a round.
 type survey struct {
-	members []member
-	lost    []member // those that are not forgotten yet
+	members []access.Member
+	lost    []access.Member // those that are not forgotten yet
 	alive   []survivor
 }
 
 // survivor is a node that answers.
 type survivor struct {
-	member
+	access.Member
 	raft string // INFO raft
 }
 
 func (n survivor) number(field string) int {
-	value, _ := strconv.Atoi(infoField(n.raft, field))
+	value, _ := strconv.Atoi(access.InfoField(n.raft, field))
 	return value
 }
 
-func (n survivor) leads() bool { return infoField(n.raft, "raft_state") == "leader" }
+func (n survivor) leads() bool { return access.InfoField(n.raft, "raft_state") == "leader" }
 
 // survey asks all nodes but the lost ones. Its errors are pending.
 func (r *recovery) survey() (*survey, error) {
@@ -229,11 +195,11 @@ func (r *recovery) survey() (*survey, error) {
 		return nil, pending{err}
 	}
 	v, others := &survey{members: all}, slices.DeleteFunc(slices.Clone(all), r.isLost)
-	v.lost = slices.DeleteFunc(slices.Clone(all), func(m member) bool { return !r.isLost(m) })
+	v.lost = slices.DeleteFunc(slices.Clone(all), func(m access.Member) bool { return !r.isLost(m) })
 	infos, errs := r.askEach(others)
 	for i, m := range others {
 		if errs[i] != nil {
-			return nil, pending{fmt.Errorf("node %s has stopped answering: %w", m.id, errs[i])}
+			return nil, pending{fmt.Errorf("node %s has stopped answering: %w", m.ID, errs[i])}
 		}
 		v.alive = append(v.alive, survivor{m, infos[i]})
 	}
@@ -242,7 +208,7 @@ func (r *recovery) survey() (*survey, error) {
 
 func (v *survey) hasMetaLeader() bool {
 	return slices.ContainsFunc(v.alive, func(n survivor) bool {
-		return infoField(n.raft, "raft_meta_leader") != ""
+		return access.InfoField(n.raft, "raft_meta_leader") != ""
 	})
 }
 
@@ -252,7 +218,7 @@ type group []survivor
 // groupOf returns what is left of a master and its replicas.
 func (v *survey) groupOf(master string) group {
 	return slices.DeleteFunc(slices.Clone(v.alive), func(n survivor) bool {
-		return cmp.Or(n.master, n.id) != master
+		return cmp.Or(n.Master, n.ID) != master
 	})
 }
 
@@ -260,7 +226,7 @@ func (v *survey) groupOf(master string) group {
 func (v *survey) stoppedGroups() (stopped []group) {
 	serves := func(n survivor) bool { return n.leads() && n.number("raft_held_entry") == 0 }
 	for _, m := range v.members {
-		if g := v.groupOf(m.id); len(g) > 0 && !slices.ContainsFunc(g, serves) {
+		if g := v.groupOf(m.ID); len(g) > 0 && !slices.ContainsFunc(g, serves) {
 			stopped = append(stopped, g)
 		}
 	}
@@ -296,10 +262,10 @@ func (g group) isCatchingUp() bool {
 func (v *survey) spare() (found survivor, ok bool) {
 	most := 1
 	for _, n := range v.alive {
-		switch size := len(v.groupOf(cmp.Or(n.master, n.id))); {
-		case n.master == "" && len(n.slots) == 0 && size == 1:
+		switch size := len(v.groupOf(cmp.Or(n.Master, n.ID))); {
+		case n.Master == "" && len(n.Slots) == 0 && size == 1:
 			return n, true
-		case n.master != "" && !n.leads() && size > most:
+		case n.Master != "" && !n.leads() && size > most:
 			found, ok, most = n, true, size
 		}
 	}
@@ -309,10 +275,10 @@ func (v *survey) spare() (found survivor, ok bool) {
 // smallestMaster returns the surviving master with the fewest slots.
 func (v *survey) smallestMaster() survivor {
 	size := func(n survivor) int {
-		if n.master != "" {
+		if n.Master != "" {
 			return slotmap.SlotCount + 1
 		}
-		return len(slices.Collect(slotmap.SlotsOf(n.slots)))
+		return len(slices.Collect(slotmap.SlotsOf(n.Slots)))
 	}
 	return slices.MinFunc(v.alive, func(a, b survivor) int { return cmp.Compare(size(a), size(b)) })
 }
@@ -321,7 +287,7 @@ func (v *survey) smallestMaster() survivor {
 func (v *survey) unassigned() (slots []uint16) {
 	var owned []slotmap.Range
 	for _, m := range v.members {
-		owned = append(owned, m.slots...)
+		owned = append(owned, m.Slots...)
 	}
 	for s := range uint16(slotmap.SlotCount) {
 		if !slotmap.Contains(owned, s) {

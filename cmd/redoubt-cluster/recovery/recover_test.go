@@ -1,4 +1,4 @@
-package main
+package recovery
 
 import (
 	"crypto/tls"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -29,15 +30,15 @@ func TestPlan(t *testing.T) {
 }
 
 func TestParseMembers(t *testing.T) {
-	all, err := parseMembers(someNodes)
+	all, err := access.ParseMembers(someNodes)
 	if err != nil || len(all) != 2 {
 		t.Fatal(all, err)
 	}
-	if m := all[0]; m.addr != "[::1]:7000" || !m.failed || m.myself || m.master != "" ||
-		slotmap.FormatRanges(m.slots) != "0-99,300" {
+	if m := all[0]; m.Addr != "[::1]:7000" || !m.Failed || m.Myself || m.Master != "" ||
+		slotmap.FormatRanges(m.Slots) != "0-99,300" {
 		t.Errorf("the master is %+v", m)
 	}
-	if m := all[1]; m.port != 7001 || m.failed || !m.myself || m.master != "a1" {
+	if m := all[1]; m.Port != 7001 || m.Failed || !m.Myself || m.Master != "a1" {
 		t.Errorf("the replica is %+v", m)
 	}
 }
@@ -48,10 +49,10 @@ func TestAlertIsAnAnswer(t *testing.T) {
 	defer near.Close()
 	go func() { _ = tls.Server(far, &tls.Config{}).Handshake() }() // it has no certificate
 	if err := tls.Client(near, &tls.Config{ServerName: "node"}).Handshake(); err == nil ||
-		isSilent(err) {
+		access.IsSilent(err) {
 		t.Errorf("the handshake ends with %v", err)
 	}
-	if !isSilent(&net.OpError{Op: "dial"}) {
+	if !access.IsSilent(&net.OpError{Op: "dial"}) {
 		t.Error("a failed dial counts as an answer")
 	}
 }
@@ -62,9 +63,9 @@ func FuzzAnswers(f *testing.F) {
 	f.Add(someNodes)
 	f.Fuzz(func(t *testing.T, text string) {
 		slots := plan(strings.Split(text, "\n")).needBackup()
-		all, _ := parseMembers(text)
+		all, _ := access.ParseMembers(text)
 		for _, m := range all {
-			slots = append(slots, m.slots...)
+			slots = append(slots, m.Slots...)
 		}
 		for _, r := range slots {
 			if r.Start > r.End || r.End >= slotmap.SlotCount {

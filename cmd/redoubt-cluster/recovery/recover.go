@@ -1,21 +1,21 @@
-package main
+// Package recovery is the command recover: it brings a cluster back that has lost a majority.
+package recovery
 
 import (
-	"bufio"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
-	"os"
-	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/tidwall/resp"
+	"github.com/urfave/cli/v3"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/local"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
 	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -43,17 +43,15 @@ const (
 
 // recovery is one run of the command.
 type recovery struct {
-	addrs    addresses
-	access   access
+	access access.Access
 	named    []string // by --lost
 	yes      bool
 	metadata bool // a plan for the whole cluster is due, even with a metadata leader
 	wait     time.Duration
-	answers  *bufio.Scanner
 
 	entry     string    // the address of the node whose list of nodes counts
-	lost      []member  // the nodes that did not answer at the start
-	local     *settings // of the cluster, if `up` has made it
+	lost      []access.Member  // the nodes that did not answer at the start
+	local     *local.Cluster // without nodes unless `up` has made the cluster
 	progress  time.Time // of the last step
 	agreed    bool      // the operator has said yes, and so to forgetting the lost nodes
 	renewed   bool      // a plan for the whole cluster was committed
@@ -64,41 +62,39 @@ type recovery struct {
 // pending is an error that is expected to pass.
 type pending struct{ error }
 
-var errCancelled = errors.New("cancelled")
+// Command returns the command recover.
+func Command() *cli.Command {
+	r := &recovery{local: new(local.Cluster)}
+	return &cli.Command{
+		Name:  "recover",
+		Usage: "go on without nodes that are lost for good",
+		Description: `Brings a cluster back that has lost a majority for good. It shows what may be
+lost, asks, and goes on without the nodes that do not answer. If they can be started again, do that
+instead: recovery may lose acknowledged writes.
 
-func parseRecover(args []string) (*recovery, error) {
-	r := &recovery{answers: bufio.NewScanner(os.Stdin)}
-	f := flag.NewFlagSet("recover", flag.ContinueOnError)
-	f.Var(&r.addrs, "addr", "HOST:PORT of a node that runs; several may be given "+
-		"(default 127.0.0.1:7000)")
-	f.Func("lost", "ID,ID,... of all nodes that do not answer", func(text string) error {
-		r.named = append(r.named, strings.Split(text, ",")...)
-		return nil
-	})
-	f.BoolVar(&r.yes, "yes", false, "ask no questions; needs -lost if nodes do not answer")
-	f.BoolVar(&r.metadata, "metadata", false, "recover the whole cluster even if the metadata "+
-		"group has its majority")
-	f.DurationVar(&r.wait, "wait", time.Minute, "how long to wait for the cluster at each step")
-	r.access.flags(f)
-	if err := parseFlags(f, args); err != nil {
-		return nil, err
+Examples:
+  redoubt-cluster recover --addr 192.0.2.11:7000
+  redoubt-cluster recover --addr 192.0.2.11:7000 --yes --lost 192.0.2.12:7000,192.0.2.13:7000`,
+		Flags: append(r.access.Flags(),
+			&cli.StringSliceFlag{Name: "lost", Destination: &r.named,
+				Usage: "`NODE,...` of all nodes that do not answer"},
+			&cli.BoolFlag{Name: "yes", Destination: &r.yes,
+				Usage: "ask no questions; needs --lost if nodes do not answer"},
+			&cli.BoolFlag{Name: "metadata", Destination: &r.metadata,
+				Usage: "recover the whole cluster even if the metadata group has its majority"},
+			&cli.DurationFlag{Name: "wait", Destination: &r.wait, Value: time.Minute,
+				Usage: "`TIME` to wait for the cluster at each step"},
+		),
+		ArgValidator: show.NoArguments,
+		Action:       r.recover,
 	}
-	if f.NArg() > 0 {
-		return nil, fmt.Errorf("recover has no use for %q", f.Arg(0))
-	}
-	return r, errors.Join(r.addrs.complete(), r.access.complete())
 }
 
-// runRecover implements the recover command.
-func runRecover(args []string) error {
-	r, err := parseRecover(args)
+func (r *recovery) recover(ctx context.Context, _ *cli.Command) error {
+	err := r.access.Complete()
 	if err != nil {
 		return err
 	}
-	ctx, stop := signal.NotifyContext(context.Background(),
-		os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	defer stop()
-	context.AfterFunc(ctx, stop) // a second signal ends the program at once
 	if err = r.findLost(); err == nil {
 		err = r.run(ctx)
 	}
@@ -138,7 +134,7 @@ func (r *recovery) run(ctx context.Context) error {
 		}
 		time.Sleep(roundPause)
 	}
-	return errCancelled
+	return show.ErrDeclined
 }
 
 // step takes the first step that is due, or reports that there is none.
@@ -146,9 +142,9 @@ func (r *recovery) step(ctx context.Context, v *survey) (done bool, err error) {
 	if r.metadata || !v.hasMetaLeader() {
 		return false, r.recoverCluster(ctx, v)
 	}
-	if i := slices.IndexFunc(v.lost, func(m member) bool { return !m.failed }); i >= 0 {
+	if i := slices.IndexFunc(v.lost, func(m access.Member) bool { return !m.Failed }); i >= 0 {
 		return false, pending{fmt.Errorf("the node at %s does not answer this program, but the "+
-			"cluster has not marked it as failed", v.lost[i].addr)}
+			"cluster has not marked it as failed", v.lost[i].Addr)}
 	}
 	if err := r.assignSlots(v); err != nil {
 		return false, err
@@ -156,7 +152,7 @@ func (r *recovery) step(ctx context.Context, v *survey) (done bool, err error) {
 	if stopped := v.stoppedGroups(); len(stopped) > 0 {
 		return false, r.recoverGroups(ctx, v, stopped)
 	}
-	if i := slices.IndexFunc(v.lost, func(m member) bool { return len(m.slots) > 0 }); i >= 0 {
+	if i := slices.IndexFunc(v.lost, func(m access.Member) bool { return len(m.Slots) > 0 }); i >= 0 {
 		return false, r.giveMember(ctx, v, v.lost[i])
 	}
 	if len(v.lost) > 0 {
@@ -172,7 +168,7 @@ func (r *recovery) recoverCluster(ctx context.Context, v *survey) (err error) {
 	}
 	for _, n := range v.alive {
 		err = r.carryOut(ctx, v, n)
-		if !cannotCoordinate(err) {
+		if err == nil || !strings.Contains(err.Error(), cannotCoordinate) {
 			break
 		}
 	}
@@ -182,31 +178,21 @@ func (r *recovery) recoverCluster(ctx context.Context, v *survey) (err error) {
 	return err
 }
 
-// cannotCoordinate reports whether a node has refused to make a plan for the whole cluster.
-func cannotCoordinate(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "send the command to another")
-}
-
-// errNoMetaLeader is in a node's answer if a change was not run for lack of a metadata leader.
-const errNoMetaLeader = "no leader of the metadata group"
+// cannotCoordinate is in the answer of a node that cannot make a plan for the whole cluster.
+const cannotCoordinate = "send the command to another"
 
 // recoverGroups is step 2.
 func (r *recovery) recoverGroups(ctx context.Context, v *survey, stopped []group) error {
 	var origins []survivor
 	for _, g := range stopped {
 		origin := g.best()
-		if g.isCatchingUp() || slices.Contains(r.recovered, origin.id) && g.heldEntry() == 0 {
+		if g.isCatchingUp() || slices.Contains(r.recovered, origin.ID) && g.heldEntry() == 0 {
 			return pending{fmt.Errorf("the group of the node at %s has no master that serves",
-				origin.addr)}
+				origin.Addr)}
 		}
 		origins = append(origins, origin)
 	}
-	err := r.carryOut(ctx, v, origins...)
-	// The survey may have shown a metadata leader that had just been lost.
-	if cannotCoordinate(err) || err != nil && strings.Contains(err.Error(), errNoMetaLeader) {
-		return pending{err}
-	}
-	return err
+	return r.carryOut(ctx, v, origins...)
 }
 
 // carryOut has each origin prepare a plan, shows the plans, asks once, and commits them. Whatever
@@ -220,7 +206,7 @@ func (r *recovery) carryOut(ctx context.Context, v *survey, origins ...survivor)
 			plans = append(plans, p)
 		}
 		if ctx.Err() != nil {
-			return errCancelled
+			return show.ErrDeclined
 		}
 		if err != nil {
 			return err
@@ -238,10 +224,10 @@ func (r *recovery) carryOut(ctx context.Context, v *survey, origins ...survivor)
 	}
 	for ; len(plans) > 0; plans, origins = plans[1:], origins[1:] {
 		p, n := plans[0], origins[0]
-		if _, err := r.call(n.addr, "CLUSTER", "RECOVER", "COMMIT", p.id()); err != nil {
+		if _, err := r.call(n.Addr, "CLUSTER", "RECOVER", "COMMIT", p.id()); err != nil {
 			return err
 		}
-		r.renewed, r.recovered = r.renewed || p.isForCluster(), append(r.recovered, n.id)
+		r.renewed, r.recovered = r.renewed || p.isForCluster(), append(r.recovered, n.ID)
 		r.backup = slotmap.InOrder(append(r.backup, p.needBackup()...))
 		fmt.Printf("\nCommitted plan %s\n", p.id())
 	}
@@ -258,9 +244,9 @@ func (r *recovery) prepare(ctx context.Context, v *survey, n survivor) (p plan, 
 	if len(v.lost) > 0 {
 		words = slices.Concat(words, []string{"LOST"}, idsOf(v.lost))
 	}
-	reply, err := r.call(n.addr, words...)
+	reply, err := r.call(n.Addr, words...)
 	if err != nil && strings.Contains(err.Error(), "CANCEL") { // a killed command has left its plan
-		named := func(origin survivor) bool { return strings.Contains(err.Error(), origin.id+" (") }
+		named := func(origin survivor) bool { return strings.Contains(err.Error(), origin.ID+" (") }
 		if i := slices.IndexFunc(v.alive, named); i >= 0 {
 			r.cancelPlans(v.alive[i : i+1])
 		} else {
@@ -278,7 +264,7 @@ func (r *recovery) prepare(ctx context.Context, v *survey, n survivor) (p plan, 
 // plan until the next run, or its own restart.
 func (r *recovery) cancelPlans(nodes []survivor) {
 	for _, n := range nodes {
-		_, _ = r.call(n.addr, "CLUSTER", "RECOVER", "CANCEL")
+		_, _ = r.call(n.Addr, "CLUSTER", "RECOVER", "CANCEL")
 	}
 }
 
@@ -306,11 +292,11 @@ func (p plan) needBackup() (all []slotmap.Range) {
 
 // giveMember is step 3. Where no node is spare, a plan for the whole cluster can still give up the
 // group, and leave its slots to assignSlots.
-func (r *recovery) giveMember(ctx context.Context, v *survey, master member) error {
+func (r *recovery) giveMember(ctx context.Context, v *survey, master access.Member) error {
 	n, ok := v.spare()
-	slots := slotmap.FormatRanges(master.slots)
+	slots := slotmap.FormatRanges(master.Slots)
 	switch {
-	case len(v.groupOf(master.id)) > 0:
+	case len(v.groupOf(master.ID)) > 0:
 		return pending{fmt.Errorf("the map does not show the new master of slots %s yet", slots)}
 	case !ok && !r.renewed:
 		r.metadata = true
@@ -319,25 +305,25 @@ func (r *recovery) giveMember(ctx context.Context, v *survey, master member) err
 		return r.awaitSpare(ctx, slots)
 	}
 	role := "an empty master"
-	if n.master != "" {
+	if n.Master != "" {
 		role = "a replica of another master"
 	}
 	fmt.Printf("\nNo member is left of the group with slots %s.\nThe node at %s, now %s, can take "+
-		"over. A plan follows once it has moved there.\n", slots, n.addr, role)
+		"over. A plan follows once it has moved there.\n", slots, n.Addr, role)
 	if err := r.confirm(ctx, "Move that node?"); err != nil {
 		return err
 	}
-	if _, err := r.call(n.addr, "CLUSTER", "REPLICATE", master.id); err != nil {
+	if _, err := r.call(n.Addr, "CLUSTER", "REPLICATE", master.ID); err != nil {
 		return err
 	}
-	r.recovered = slices.DeleteFunc(r.recovered, func(id string) bool { return id == n.id })
+	r.recovered = slices.DeleteFunc(r.recovered, func(id string) bool { return id == n.ID })
 	ctx, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
-	return poll(ctx, func() error { // or else the next round would move another node
-		if v, err := r.survey(); err != nil || len(v.groupOf(master.id)) > 0 {
+	return access.Poll(ctx, func() error { // or else the next round would move another node
+		if v, err := r.survey(); err != nil || len(v.groupOf(master.ID)) > 0 {
 			return err
 		}
-		return fmt.Errorf("the node at %s has not moved", n.addr)
+		return fmt.Errorf("the node at %s has not moved", n.Addr)
 	})
 }
 
@@ -351,7 +337,7 @@ func (r *recovery) awaitSpare(ctx context.Context, slots string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.wait)
 	defer cancel()
-	return poll(ctx, func() error {
+	return access.Poll(ctx, func() error {
 		v, err := r.survey()
 		if err != nil {
 			return err
@@ -376,14 +362,14 @@ func (r *recovery) assignSlots(v *survey) error {
 	for _, part := range slotmap.RangesOf(slots) {
 		words = append(words, strconv.Itoa(int(part.Start)), strconv.Itoa(int(part.End)))
 	}
-	if _, err := r.call(master.addr, words...); err != nil {
+	if _, err := r.call(master.Addr, words...); err != nil {
 		return pending{err}
 	}
-	return pending{fmt.Errorf("the master at %s gets the slots without an owner", master.addr)}
+	return pending{fmt.Errorf("the master at %s gets the slots without an owner", master.Addr)}
 }
 
 // forget is step 4. An interrupt waits until it is over, so that the same --lost can be repeated.
-func (r *recovery) forget(ctx context.Context, lost []member) error {
+func (r *recovery) forget(ctx context.Context, lost []access.Member) error {
 	if !r.agreed {
 		fmt.Println("\nThere is nothing to recover: all groups have their majority. " +
 			"The nodes above can still be started again.")
@@ -395,42 +381,40 @@ func (r *recovery) forget(ctx context.Context, lost []member) error {
 		return err
 	}
 	for _, m := range lost {
-		if _, err := r.call(r.entry, "CLUSTER", "FORGET", m.id); err != nil {
+		if _, err := r.call(r.entry, "CLUSTER", "FORGET", m.ID); err != nil {
 			return pending{err}
 		}
-		fmt.Printf("Forgot the node at %s\n", m.addr)
+		fmt.Printf("Forgot the node at %s\n", m.Addr)
 	}
 	return nil
 }
 
-// confirm returns errCancelled unless the operator answers yes.
+// confirm returns show.ErrDeclined unless the operator answers yes.
 func (r *recovery) confirm(ctx context.Context, question string) error {
-	answer := make(chan string, 1)
-	if r.yes {
-		answer <- "yes"
-	} else {
-		fmt.Printf("\n%s Type yes: ", question)
-		go func() { // after an interrupt it ends with the program
-			r.answers.Scan()
-			answer <- strings.TrimSpace(r.answers.Text())
-		}()
-	}
-	select {
-	case word := <-answer:
-		if strings.EqualFold(word, "yes") && ctx.Err() == nil {
-			r.agreed, r.progress = true, time.Now()
-			return nil
+	if !r.yes {
+		if err := show.Confirm(ctx, question); err != nil {
+			return err
 		}
-	case <-ctx.Done():
 	}
-	fmt.Println()
-	return errCancelled
+	if ctx.Err() != nil {
+		return show.ErrDeclined
+	}
+	r.agreed, r.progress = true, time.Now()
+	return nil
 }
 
-// call runs one command, which may take long. A refusal is pending if it invites another try, if
-// the group has elected a master since the survey, or if the node is still joining.
+// passing has the texts of refusals after which the next round may get further.
+var passing = []string{
+	"try again", "TRYAGAIN",
+	"needs no recovery",               // the group has elected a master since the survey
+	"Unknown node",                    // the node is still joining
+	"no leader of the metadata group", // the survey showed one that had just been lost
+	cannotCoordinate,                  // likewise, if the plan was for one group
+}
+
+// call runs one command, which may take long. A refusal is pending if it is passing.
 func (r *recovery) call(addr string, words ...string) (resp.Value, error) {
-	c, err := r.access.dial(context.Background(), addr)
+	c, err := r.access.Dial(context.Background(), addr)
 	if err != nil {
 		return resp.Value{}, err
 	}
@@ -443,7 +427,7 @@ func (r *recovery) call(addr string, words ...string) (resp.Value, error) {
 		return reply.Value, nil
 	}
 	err = fmt.Errorf("%s on %s: %w", strings.Join(words[:2], " "), addr, reply.Err)
-	for _, passes := range []string{"try again", "TRYAGAIN", "needs no recovery", "Unknown node"} {
+	for _, passes := range passing {
 		if strings.Contains(err.Error(), passes) {
 			return resp.Value{}, pending{err}
 		}
@@ -469,9 +453,9 @@ func (r *recovery) report(v *survey) {
 		fmt.Println("No slots need a backup.")
 	}
 	for _, n := range v.alive {
-		if len(n.slots) > 0 && len(v.groupOf(n.id)) == 1 {
+		if len(n.Slots) > 0 && len(v.groupOf(n.ID)) == 1 {
 			fmt.Printf("The master at %s has no replica. Let a new node MEET it, "+
-				"and send that one\n  CLUSTER REPLICATE %s\n", n.addr, n.id)
+				"and send that one\n  CLUSTER REPLICATE %s\n", n.Addr, n.ID)
 		}
 	}
 }
