@@ -17,6 +17,8 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/load"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/local"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/recovery"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
@@ -40,11 +42,11 @@ func commands() []*cli.Command {
 			load.ImportCommand(),
 		),
 		category("Repair",
-			unmoved("recover", "go on without nodes that are lost for good"),
+			recovery.Command(),
 		),
 		category("Try it on this machine",
-			unmoved("up", "start a local cluster"),
-			unmoved("down", "stop it"),
+			local.Up(),
+			local.Down(),
 		),
 	)
 }

@@ -42,13 +42,6 @@ const (
 )
 
 func runUnmoved(args []string) error {
-	anyCluster := map[string]func([]string) error{"recover": runRecover}
-	if do := anyCluster[args[0]]; do != nil {
-		if err := do(args[1:]); !errors.Is(err, flag.ErrHelp) {
-			return err
-		}
-		return nil
-	}
 	do := localCommands()[args[0]]
 	if do == nil {
 		return fmt.Errorf("unknown command %q: redoubt-cluster -h lists them", args[0])

@@ -13,10 +13,10 @@ import (
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 )
 
-// Besides its cluster port each node gets further ports: a standalone port and a Sentinel port.
-// They lie at multiples of a distance above the cluster port, which is saved with the directives. A
-// cluster that an earlier release has formed has none, until it is asked for: other programs may
-// have those ports.
+// Besides its cluster port each node gets further ports: a standalone, a Sentinel and an HTTP port.
+// They lie at one, two and three times a distance above the cluster port, which is saved with the
+// directives. A cluster that an earlier release has formed has none, until it is asked for: other
+// programs may have those ports.
 
 const (
 	offsetFlag    = "standalone-offset"
@@ -32,7 +32,7 @@ func (c *Cluster) furtherPorts() []string {
 	if c.offset == 0 {
 		return nil
 	}
-	return []string{c.standaloneDirective(), "sentinel-port"}
+	return []string{c.standaloneDirective(), "sentinel-port", "http-port"}
 }
 
 func (c *Cluster) standaloneDirective() string {

@@ -250,6 +250,9 @@ func (c *Cluster) printWays(ctx context.Context) {
 	if p := port("sentinel-port"); p != "" {
 		fmt.Printf("  Sentinel    %s:%s, with the master name mymaster\n", host, p)
 	}
+	if p := port("http-port"); p != "" {
+		fmt.Printf("  console     http%s://%s:%s\n", secure, host, p)
+	}
 	fmt.Printf("  connect     redis-cli %s-c -p %d\n", ask, first)
 	fmt.Printf("  look        %s\n", c.commandLine("status"))
 	fmt.Printf("  stop        %s\n", c.commandLine("down"))

@@ -43,19 +43,19 @@ const (
 
 // recovery is one run of the command.
 type recovery struct {
-	access access.Access
+	access   access.Access
 	named    []string // by --lost
 	yes      bool
 	metadata bool // a plan for the whole cluster is due, even with a metadata leader
 	wait     time.Duration
 
-	entry     string    // the address of the node whose list of nodes counts
-	lost      []access.Member  // the nodes that did not answer at the start
-	local     *local.Cluster // without nodes unless `up` has made the cluster
-	progress  time.Time // of the last step
-	agreed    bool      // the operator has said yes, and so to forgetting the lost nodes
-	renewed   bool      // a plan for the whole cluster was committed
-	recovered []string  // the nodes whose groups were part of a committed plan
+	entry     string          // the address of the node whose list of nodes counts
+	lost      []access.Member // the nodes that did not answer at the start
+	local     *local.Cluster  // without nodes unless `up` has made the cluster
+	progress  time.Time       // of the last step
+	agreed    bool            // the operator has said yes, and so to forgetting the lost nodes
+	renewed   bool            // a plan for the whole cluster was committed
+	recovered []string        // the nodes whose groups were part of a committed plan
 	backup    []slotmap.Range
 }
 
@@ -166,10 +166,13 @@ func (r *recovery) recoverCluster(ctx context.Context, v *survey) (err error) {
 	if r.renewed {
 		return pending{errors.New("the recovered cluster has no metadata leader yet")}
 	}
-	for _, n := range v.alive {
+	for i, n := range v.alive {
 		err = r.carryOut(ctx, v, n)
 		if err == nil || !strings.Contains(err.Error(), cannotCoordinate) {
 			break
+		}
+		if p, ok := errors.AsType[pending](err); ok && i == len(v.alive)-1 {
+			return p.error // no node has its data, and waiting does not help
 		}
 	}
 	if r.renewed {
