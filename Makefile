@@ -1,4 +1,5 @@
 # make up: a cluster of three masters with a replica each on ports 7000 to 7005, with standalone ports from 7100; make down stops it, its data stay.
+# make dist: archives for Linux and macOS, a .deb and an .rpm, in dist/; PLATFORMS=linux/amd64 builds for one. docs/install.md has more.
 # make test: a sample of every package, in five minutes. It needs only Go, and skips what needs a missing program.
 #   As root on Debian it first installs redis-server, redis-tools, tcl, iproute2, nftables, e2fsprogs and python3-redis; with Node.js 26 the
 #   libraries of the applications in JavaScript; with micromamba Valkey 9 and Redis 8, to compare the newer commands with.
@@ -17,7 +18,7 @@
 # make apps ROUNDS=1: applications of go-redis, ioredis, BullMQ and others lose each master, in each way; the tests have a short form.
 # make suite UNITS="unit/type/list unit/scripting": Redis' own test suite, against redis-server and Redoubt; all units take half an hour.
 # make suite SUITE_MODE=standalone: the same without cluster mode, against the standalone port of a replica.
-.PHONY: up down build deps test test-all lint race sim schedules soak soak-tests soak-steps soak-sim soak-stalls soak-real bench suite apps demo proof jepsen mutants
+.PHONY: up down build dist deps test test-all lint race sim schedules soak soak-tests soak-steps soak-sim soak-stalls soak-real bench suite apps demo proof jepsen mutants
 # Without cgo, writes take less processor time: cmd/redoubt-server/tuning/sysmon_linux.go.
 export CGO_ENABLED ?= 0
 # For lint and tests too, or everything is compiled twice.
@@ -30,6 +31,7 @@ new_seed = REDOUBT_SEED=$(or $(REDOUBT_SEED),$$(date +%s))
 tier = unset REDISCLI_AUTH && REDOUBT_SERVER="$${REDOUBT_SERVER:-$(CURDIR)/bin/redoubt-server}" go run ./jepsen/tier/runner
 deps: ; @./scripts/deps.sh && ./scripts/apps.sh && ./scripts/newer.sh
 build: ; go build -o bin/ ./cmd/...
+dist: ; @./scripts/dist.sh
 up: build ; ./bin/redoubt-cluster up
 down: build ; ./bin/redoubt-cluster down
 test test-all: export RAPID_SEED ?= 1

@@ -15,7 +15,7 @@ const module = "github.com/redoubtdb/redoubt"
 var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential/reply",
 	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet",
 	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll", "jepsen/stall",
-	"resp/server/bind", "jepsen/tier",
+	"resp/server/bind", "jepsen/tier", "jepsen/deploy",
 	"jepsen/scenarios/data", "jepsen/scenarios/failover", "jepsen/scenarios/membership",
 	"jepsen/scenarios/network", "jepsen/scenarios/recovery", "jepsen/scenarios/security",
 	"jepsen/scenarios/slots", "jepsen/scenarios/standalone", "jepsen/scenarios/storage"}
