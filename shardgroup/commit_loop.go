@@ -41,6 +41,8 @@ type committer struct {
 	lacksSpace  func(bytes int) bool    // diskSpace.lacksSpace
 	memory      func() *fsm.MemoryRules // see Deps.Memory
 
+	commits, commitNanos atomic.Int64 // see Commits
+
 	proposals atomic.Uint64
 	queue     *queue
 	inflight  *inflight
@@ -103,15 +105,24 @@ func (c *committer) commitEntries() {
 // follow waits for the outcome of an entry.
 func (l *commitLoop) follow(outcomes *replica.Waiter, b *batch) {
 	err := outcomes.Wait(b.proposal)
+	took := time.Since(b.proposed)
 	if err != nil || b.full {
 		l.pacer.skipWait()
 	} else {
-		l.pacer.ended(len(b.pendings), time.Since(b.proposed))
+		l.pacer.ended(len(b.pendings), took)
 	}
 	l.c.conclude(b, err)
 	if err == nil {
+		l.c.commits.Add(1)
+		l.c.commitNanos.Add(int64(took))
 		l.evictOvershoot()
 	}
+}
+
+// Commits returns how many entries of requests this member has committed as the leader, and the sum
+// of their times from being proposed to being applied.
+func (c *committer) Commits() (n int64, took time.Duration) {
+	return c.commits.Load(), time.Duration(c.commitNanos.Load())
 }
 
 // next returns the next batch that was proposed, nil if proposing failed. open is false once the
