@@ -268,6 +268,11 @@ func measureCommands() []front {
 	)
 }
 
+// SlowCommands returns the newest n entries of the slow log, the newest first.
+func (s *Server) SlowCommands(n int64) []measure.Entry {
+	return s.history.Logs[measure.LogSlow].Newest(n)
+}
+
 // ownedSlots returns the slots of this node's shard.
 func (s *Server) ownedSlots() []slotmap.Range {
 	v := s.routes()

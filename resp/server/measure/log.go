@@ -34,7 +34,7 @@ type Log struct {
 
 // Entry is a command in a log.
 type Entry struct {
-	id        int64
+	ID        int64 // Add sets it
 	At, Value int64 // in seconds since 1970, and in microseconds or bytes
 	Args      []string
 	Client    string // its address
@@ -45,7 +45,7 @@ type Entry struct {
 func (l *Log) Add(e Entry, limit int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e.id = l.last
+	e.ID = l.last
 	l.last++
 	l.entries = append(l.entries, e)
 	if more := len(l.entries) - limit; more > 0 {
@@ -54,8 +54,8 @@ func (l *Log) Add(e Entry, limit int) {
 	}
 }
 
-// write writes the newest entries, all if count is -1.
-func (l *Log) write(w *resp.Writer, count int64) {
+// Newest returns so many entries, all if count is -1, the newest first.
+func (l *Log) Newest(count int64) []Entry {
 	l.mu.Lock()
 	entries := slices.Clone(l.entries)
 	l.mu.Unlock()
@@ -63,10 +63,16 @@ func (l *Log) write(w *resp.Writer, count int64) {
 	if count >= 0 {
 		entries = entries[:min(int64(len(entries)), count)]
 	}
+	return entries
+}
+
+// write writes the newest entries, all if count is -1.
+func (l *Log) write(w *resp.Writer, count int64) {
+	entries := l.Newest(count)
 	w.Array(len(entries))
 	for _, e := range entries {
 		w.Array(6)
-		w.Int(e.id)
+		w.Int(e.ID)
 		w.Int(e.At)
 		w.Int(e.Value)
 		w.Array(len(e.Args))

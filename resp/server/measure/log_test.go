@@ -16,7 +16,7 @@ func TestLongLog(t *testing.T) {
 			t.Fatalf("%d entries took %v", i, took)
 		}
 	}
-	if n, oldest := l.len(), l.entries[0].id; n != limit || oldest != limit {
+	if n, oldest := l.len(), l.entries[0].ID; n != limit || oldest != limit {
 		t.Errorf("there are %d entries, from %d on", n, oldest)
 	}
 }
