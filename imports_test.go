@@ -96,6 +96,8 @@ func rules() map[string][]string {
 			"cmd/redoubt-cluster/show", "resp/server/config"},
 		"cmd/redoubt-cluster/recovery": {"cmd/redoubt-cluster/access", "cmd/redoubt-cluster/local",
 			"cmd/redoubt-cluster/show", "resp/client", "slotmap"},
+		"cmd/redoubt-cluster/watch": {"cmd/redoubt-cluster/access", "cmd/redoubt-cluster/local",
+			"cmd/redoubt-cluster/show", "resp/server/health", "slotmap"},
 		"cmd/redoubt-cluster/datadir": {"fsm", "fsm/command", "fsm/keyspace", "fsm/lua", "metaraft",
 			"metaraft/identity", "persistence", "shardgroup", "shardgroup/replica", "slotmap"},
 		"cmd/redoubt-bench": {"cmd/form", "resp/client", "jepsen/proc", "slotmap",

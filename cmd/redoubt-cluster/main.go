@@ -20,6 +20,7 @@ import (
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/local"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/recovery"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/watch"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
 
@@ -29,7 +30,8 @@ const program = "redoubt-cluster"
 func commands() []*cli.Command {
 	return slices.Concat(
 		category("Watch a cluster",
-			unmoved("status", "show the nodes"),
+			watch.Status(),
+			watch.Wait(),
 		),
 		category("Change a cluster",
 			unmoved("add", "add a master with its replicas"),

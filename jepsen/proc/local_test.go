@@ -60,7 +60,7 @@ func oneCommand(t *testing.T, server string) {
 	_ = stranger.Close()
 
 	run("up", "Forming a cluster of 3 masters with 1 replica each",
-		"redis-cli -c -p "+strconv.Itoa(base), "redis-cli --cluster check",
+		"redis-cli -c -p "+strconv.Itoa(base), "http://"+local(base+httpPortOffset),
 		"redis://"+local(base+standalonePortOffset), local(base+sentinelPortOffset),
 		"job queues need one master", fmt.Sprintf("down -port %d -dir %s", base, data))
 	cli(t, c, []string{"--cluster", "check", local(base + 5)},
@@ -70,7 +70,7 @@ func oneCommand(t *testing.T, server string) {
 	}
 	nodes := cli(t, c, on(0, "CLUSTER", "MYID"))
 	run("up", "The cluster is ok") // of one that is up already
-	run("status", "myself,master")
+	run("status", "HEALTHY", local(base+5))
 	run("down")
 	for i := range count {
 		if !free(base + i) {
@@ -160,7 +160,7 @@ func oneCommandWithPassword(t *testing.T, server string) {
 	if out, err := exec.Command(program, down...).CombinedOutput(); err != nil {
 		t.Errorf("down of a single node: %v\n%s", err, out)
 	}
-	run("secret", "status", "myself,master")
+	run("secret", "wait", "Ready for the next restart", "But:") // no master has a replica
 	run("wrong", "up", errorAnswer, "wants a password", "REDISCLI_AUTH")
 	run("", "status", errorAnswer, "wants a password")
 	run("", "down")

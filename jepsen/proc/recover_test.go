@@ -482,7 +482,7 @@ func recoverLocal(o operator) {
 	o.run(true, append(withoutQuestions(c, 3, c.Addrs()[:1]), "-a", "secret"),
 		"Moved the files", "Slots 0-4095 need a backup")
 	o.run(true, local("up"), "The cluster is ok")
-	o.run(true, local("status"), "myself,master")
+	o.run(false, local("status"), "DEGRADED", c.Addr(3)) // no master has a replica
 	o.run(true, local("down"), "Stopped 3 nodes")
 	o.run(true, local("up"), "The cluster is ok")
 	cli(t, c, on(1, "GET", "a"), "value")

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/urfave/cli/v3"
 	"golang.org/x/term"
 )
 
@@ -65,6 +64,9 @@ func IsTerminal(f *os.File) bool {
 	return term.IsTerminal(int(f.Fd())) && os.Getenv("TERM") != "dumb"
 }
 
+// HasColour reports whether text for f may be coloured (https://no-color.org).
+func HasColour(f *os.File) bool { return IsTerminal(f) && os.Getenv("NO_COLOR") == "" }
+
 // ErrDeclined is returned when the answer to a question is not yes.
 var ErrDeclined = errors.New("cancelled")
 
@@ -88,17 +90,4 @@ func Confirm(ctx context.Context, question string) error {
 	}
 	fmt.Println()
 	return ErrDeclined
-}
-
-// UsageError adds to an error in a command line where to find help.
-func UsageError(cmd *cli.Command, err error) error {
-	return fmt.Errorf("%w: %s -h lists the flags", err, cmd.FullName())
-}
-
-// NoArguments is the ArgValidator of a command that takes only flags.
-func NoArguments(_ context.Context, cmd *cli.Command) error {
-	if cmd.Args().Present() {
-		return fmt.Errorf("%s has no use for %q", cmd.Name, cmd.Args().First())
-	}
-	return nil
 }
