@@ -65,6 +65,10 @@ func (c *comparePass) Value(v rdb.Value) error {
 	if c.leavesOut(v) {
 		return c.pipelines.ctx.Err()
 	}
+	if c.isExpired(v) { // it was not sent
+		c.comparison.expired.Add(1)
+		return c.pipelines.ctx.Err()
+	}
 	want := &wanted{expireMs: v.ExpireMs, lastMs: v.LastMs}
 	requests := []*request{newRequest(v.DB, v.Name, "PEXPIRETIME", v.Name)}
 	switch {

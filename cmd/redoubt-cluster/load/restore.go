@@ -153,6 +153,11 @@ func (r *restore) check(ctx context.Context) error {
 	if err := r.checkShared(ctx); err != nil {
 		return err
 	}
+	if r.only == nil && r.backup.Databases > 1 { // the first pass would name the first that is missing
+		if err := r.target.hasDatabase(ctx, r.backup.Databases-1); err != nil {
+			return err
+		}
+	}
 	found, err := r.beginCheck(ctx)
 	if err != nil {
 		return err
@@ -188,15 +193,17 @@ func (r *restore) checkShared(ctx context.Context) (err error) {
 			users = r.backup.Users
 		}
 	}
-	if r.users, err = r.planUsers(ctx, users); err != nil {
-		if isRefused(err) {
-			err = fmt.Errorf("%w: --no-users leaves the users out", err)
-		}
+	if r.users, err = r.planUsers(ctx, users); isRefused(err) {
+		return fmt.Errorf("%w: --no-users leaves the users out", err)
+	} else if err != nil {
 		return err
 	}
 	var commands []string
 	if len(r.users.load) > 0 {
 		commands = append(commands, "ACL SETUSER name")
+	}
+	if r.backup.Databases > 1 {
+		commands = append(commands, "SELECT 0")
 	}
 	if len(r.functions) > 0 {
 		commands = append(commands, "FUNCTION RESTORE payload", "FUNCTION LOAD code")

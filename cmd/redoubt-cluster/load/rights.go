@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/redoubtdb/redoubt/resp/client"
@@ -26,27 +27,25 @@ var keyCommands = []string{
 // commands. It queues them in a transaction that it never runs: unlike ACL DRYRUN, that needs no
 // administrator's rights.
 func (t *target) checkRights(ctx context.Context, others ...string) error {
-	c, err := t.dial(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
 	key := "redoubt-import:" + rand.Text()
-	for _, line := range append(append([]string{"MULTI"}, keyCommands...), others...) {
-		reply := c.Do(strings.Fields(strings.ReplaceAll(line, "KEY", key))...)
-		switch {
-		case client.Broken(reply):
-			return reply.Err
-		case reply.Err == nil:
-		case isRefused(reply.Err):
-			return fmt.Errorf("the user %q lacks rights for a restore, which may write to any key: %w",
-				cmp.Or(t.access.User, slotmap.DefaultUser), reply.Err)
-		case line == "MULTI": // the others would run
-			return fmt.Errorf("MULTI: %w", reply.Err)
+	_, err := t.talk(ctx, func(c *client.Conn) client.Reply {
+		if reply := c.Do("MULTI"); reply.Err != nil { // the others would run
+			return reply
 		}
+		for _, line := range slices.Concat(keyCommands, others) {
+			reply := c.Do(strings.Fields(strings.ReplaceAll(line, "KEY", key))...)
+			if client.Broken(reply) || isRefused(reply.Err) { // rights are checked before MOVED
+				return reply
+			}
+		}
+		return client.Reply{} // the transaction ends with the connection
+	})
+	if isRefused(err) {
+		return fmt.Errorf("the user %q lacks rights for a restore, which may write to any key: %w",
+			cmp.Or(t.access.User, slotmap.DefaultUser), err)
 	}
-	return nil
+	return err
 }
 
 // isRefused reports whether err has a node's answer to a user who lacks a right.
-func isRefused(err error) bool { return strings.Contains(err.Error(), "NOPERM ") }
+func isRefused(err error) bool { return err != nil && strings.Contains(err.Error(), "NOPERM ") }

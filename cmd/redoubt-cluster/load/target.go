@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,12 +44,13 @@ func (t *target) refresh(ctx context.Context) error {
 			continue
 		}
 		t.owners, t.read = owners, time.Now()
-		for _, seed := range t.seeds {
-			if !slices.Contains(all, seed) {
-				all = append(all, seed)
+		seeds := []string{addr} // it has just answered, so it is asked first
+		for _, seed := range slices.Concat(all, t.seeds) {
+			if !slices.Contains(seeds, seed) {
+				seeds = append(seeds, seed)
 			}
 		}
-		t.seeds = all
+		t.seeds = seeds
 		return nil
 	}
 	return failed
@@ -187,9 +189,9 @@ func (t *target) dial(ctx context.Context) (c *client.Conn, err error) {
 	return c, err
 }
 
-// ask runs a command without keys on the first node that answers. It tries again through a
-// failover, so the command must be one that may run twice.
-func (t *target) ask(ctx context.Context, words ...string) (resp.Value, error) {
+// talk calls f with a connection to the first node that answers, and returns its reply. It tries
+// again through a failover, so f must send only what may run twice.
+func (t *target) talk(ctx context.Context, f func(*client.Conn) client.Reply) (resp.Value, error) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	var reply client.Reply
@@ -200,29 +202,37 @@ func (t *target) ask(ctx context.Context, words ...string) (resp.Value, error) {
 		}
 		defer c.Close()
 		defer context.AfterFunc(ctx, c.Close)()
-		reply = c.Do(words...)
+		reply = f(c)
 		if again, _ := judge(reply.Value); again || client.Broken(reply) {
 			return reply.Err
 		}
 		return nil
 	})
-	if err == nil {
-		err = reply.Err
-	}
+	return reply.Value, cmp.Or(err, reply.Err)
+}
+
+// ask is talk for one command without keys. Its error begins with the command's first two words.
+func (t *target) ask(ctx context.Context, words ...string) (resp.Value, error) {
+	reply, err := t.talk(ctx, func(c *client.Conn) client.Reply { return c.Do(words...) })
 	if err != nil {
-		err = fmt.Errorf("%s: %w", strings.Join(words[:min(len(words), 2)], " "), err)
+		err = fmt.Errorf("%s %s: %w", words[0], words[1], err)
 	}
-	return reply.Value, err
+	return reply, err
 }
 
 // hasDatabase returns an error if a node refuses SELECT db. Each node has its own number of
 // databases, and each replica may become a master.
 func (t *target) hasDatabase(ctx context.Context, db int) error {
 	for _, addr := range t.nodes() {
-		reply, err := t.access.Call(ctx, addr, "SELECT", strconv.Itoa(db))
-		if err != nil && reply.Type() == resp.Error {
+		c, err := t.access.Dial(ctx, addr)
+		if err != nil {
+			continue // a sender checks again if this node becomes a master
+		}
+		reply := c.Do("SELECT", strconv.Itoa(db))
+		c.Close()
+		if reply.Err != nil && !client.Broken(reply) {
 			return fmt.Errorf("there are keys in database %d, which the node at %s does not give: %w. "+
-				"Start all nodes with --databases %d or more", db, addr, err, db+1)
+				"Start all nodes with --databases %d or more", db, addr, reply.Err, db+1)
 		}
 	}
 	return ctx.Err()
