@@ -60,7 +60,7 @@ func oneCommand(t *testing.T, server string) {
 	_ = stranger.Close()
 
 	run("up", "Forming a cluster of 3 masters with 1 replica each",
-		"redis-cli -c -p "+strconv.Itoa(base), "http://"+local(base+httpPortOffset),
+		"redis-cli -c -p "+strconv.Itoa(base), "http://"+local(base+upHTTPPortOffset),
 		"redis://"+local(base+standalonePortOffset), local(base+sentinelPortOffset),
 		"job queues need one master", fmt.Sprintf("down -port %d -dir %s", base, data))
 	cli(t, c, []string{"--cluster", "check", local(base + 5)},

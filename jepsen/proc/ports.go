@@ -12,7 +12,7 @@ import (
 const (
 	standalonePortOffset = 3000
 	sentinelPortOffset   = 6000
-	httpPortOffset       = 9000
+	upHTTPPortOffset     = 3 * standalonePortOffset // of redoubt-cluster up
 	busPortOffset        = 10000
 	firstPort            = 20000
 	portRange            = 2700
@@ -54,7 +54,7 @@ func (p *ports) claim(port int) bool {
 		return false
 	}
 	if !free(port) || !free(port+busPortOffset) || !free(port+standalonePortOffset) ||
-		!free(port+sentinelPortOffset) || !free(port+httpPortOffset) {
+		!free(port+sentinelPortOffset) || !free(port+upHTTPPortOffset) {
 		_ = claim.Close()
 		return false
 	}

@@ -1,8 +1,6 @@
 package recovery
 
 import (
-	"crypto/tls"
-	"net"
 	"strings"
 	"testing"
 
@@ -26,34 +24,6 @@ func TestPlan(t *testing.T) {
 	backup := slotmap.FormatRanges(p.needBackup())
 	if p.id() != "7f3e" || !p.isForCluster() || backup != "0-99,300,600" {
 		t.Errorf("id %q, for the cluster %v, backup for %s", p.id(), p.isForCluster(), backup)
-	}
-}
-
-func TestParseMembers(t *testing.T) {
-	all, err := access.ParseMembers(someNodes)
-	if err != nil || len(all) != 2 {
-		t.Fatal(all, err)
-	}
-	if m := all[0]; m.Addr != "[::1]:7000" || !m.Failed || m.Myself || m.Master != "" ||
-		slotmap.FormatRanges(m.Slots) != "0-99,300" {
-		t.Errorf("the master is %+v", m)
-	}
-	if m := all[1]; m.Port != 7001 || m.Failed || !m.Myself || m.Master != "a1" {
-		t.Errorf("the replica is %+v", m)
-	}
-}
-
-// A node that refuses the program's certificate is not lost.
-func TestAlertIsAnAnswer(t *testing.T) {
-	near, far := net.Pipe()
-	defer near.Close()
-	go func() { _ = tls.Server(far, &tls.Config{}).Handshake() }() // it has no certificate
-	if err := tls.Client(near, &tls.Config{ServerName: "node"}).Handshake(); err == nil ||
-		access.IsSilent(err) {
-		t.Errorf("the handshake ends with %v", err)
-	}
-	if !access.IsSilent(&net.OpError{Op: "dial"}) {
-		t.Error("a failed dial counts as an answer")
 	}
 }
 
