@@ -3,11 +3,9 @@ package shardgroup
 import (
 	"context"
 	"encoding/binary"
-	"fmt"
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -72,11 +70,11 @@ type clock struct {
 	wall  func() int64 // ms since 1970
 	began time.Time
 
-	median atomic.Int64              // an origin; 0: the wall clock is trusted
-	asked  atomic.Pointer[clockPoll] // how things stood when the voters were last asked
-	judged atomic.Int64              // an origin: the own clock in the last finished poll
-	wrong  atomic.Pointer[string]    // see Group.WrongClocks
-	ask    chan struct{}             // makes watchClocks ask at once; capacity 1
+	median atomic.Int64                               // an origin; 0: the wall clock is trusted
+	asked  atomic.Pointer[clockPoll]                  // how things stood when the voters were last asked
+	judged atomic.Int64                               // an origin: the own clock in the last finished poll
+	wrong  atomic.Pointer[map[slotmap.NodeID]float64] // see Group.WrongClocks
+	ask    chan struct{}                              // makes watchClocks ask at once; capacity 1
 
 	mu   sync.Mutex    // guards the rest
 	last int64         // ms: the latest result of now
@@ -102,7 +100,7 @@ func newClock(wall func() int64) *clock {
 	}
 	c := &clock{wall: wall, began: time.Now(), ask: make(chan struct{}, 1)}
 	c.asked.Store(&clockPoll{})
-	c.wrong.Store(new(""))
+	c.wrong.Store(new(map[slotmap.NodeID]float64))
 	return c
 }
 
@@ -192,9 +190,9 @@ func (c *clock) ahead(applied int64) time.Duration {
 // median of the voters' clocks if that disagrees.
 func (g *Group) TrustedTime(wall int64) int64 { return g.clock.correct(wall) }
 
-// WrongClocks lists the clocks that disagreed with the median when the voters were last asked, as
-// NODE=SECONDS with commas in between. The seconds are positive if the clock is ahead.
-func (g *Group) WrongClocks() string { return *g.clock.wrong.Load() }
+// WrongClocks returns by how many seconds the clocks were ahead of the median that disagreed with it
+// when the voters were last asked. The caller must not change the result.
+func (g *Group) WrongClocks() map[slotmap.NodeID]float64 { return *g.clock.wrong.Load() }
 
 // TimeAhead is how far the log time is ahead of the trusted time.
 func (g *Group) TimeAhead() time.Duration {
@@ -202,19 +200,6 @@ func (g *Group) TimeAhead() time.Duration {
 		return 0
 	}
 	return g.clock.ahead(g.Machine().Now())
-}
-
-// warnIfAhead logs once that the log time is well ahead, until the clocks have caught up.
-func (r *leaderTerm) warnIfAhead() {
-	switch ahead := r.g.TimeAhead(); {
-	case ahead == 0:
-		r.warnedAhead = false
-	case ahead > aheadWarning && !r.warnedAhead:
-		r.warnedAhead = true
-		r.g.log.Warn("the group's log time is ahead of its voters' clocks: absolute expiry times "+
-			"come early",
-			"ahead", ahead, "hint", "set the clocks right; if it stays ahead, move the group's slots")
-	}
 }
 
 // timekeeper keeps a clock's median up to date, by asking the voters.
@@ -273,7 +258,7 @@ func (t *timekeeper) watchClocks() {
 			}
 		}
 		due = time.Now()
-		if answered := t.askClocks(ctx, nil); answered && *t.clock.wrong.Load() == "" {
+		if answered := t.askClocks(ctx, nil); answered && len(*t.clock.wrong.Load()) == 0 {
 			due = due.Add(clockInterval - lagInterval/2)
 		}
 	}
@@ -362,20 +347,13 @@ func (t *timekeeper) serveClock(context.Context, bus.Identity, []byte) ([]byte, 
 	return binary.BigEndian.AppendUint64(nil, uint64(t.clock.wall())), nil
 }
 
-// reportClocks sets WrongClocks, and logs when that alarm begins and ends.
+// reportClocks sets WrongClocks.
 func (t *timekeeper) reportClocks(clocks map[string]origin, median origin) {
-	var list []string
-	for _, id := range slices.Sorted(maps.Keys(clocks)) {
-		if !clocks[id].agrees(median) {
-			list = append(list, fmt.Sprintf("%s=%+.0f", slotmap.NodeOf(id), float64(clocks[id]-median)/1000))
+	wrong := map[slotmap.NodeID]float64{}
+	for id, clock := range clocks {
+		if !clock.agrees(median) {
+			wrong[slotmap.NodeOf(id)] = float64(clock-median) / 1000
 		}
 	}
-	wrong := strings.Join(list, ",")
-	switch before := *t.clock.wrong.Swap(&wrong); {
-	case before == "" && wrong != "":
-		t.log.Warn("a clock disagrees with the median of the voters' clocks", "seconds", wrong,
-			"hint", "set it right: keys expire by the median, or by the earlier of two clocks")
-	case before != "" && wrong == "":
-		t.log.Info("the voters' clocks agree again")
-	}
+	t.clock.wrong.Store(&wrong)
 }

@@ -90,17 +90,19 @@ func TestPeekGoesByTheMedian(t *testing.T) {
 	})
 }
 
-// Each member logs a wrong clock once, and once that it is right again.
-func TestWrongClockIsLogged(t *testing.T) {
+// Each member knows of a wrong clock, and that it is right again.
+func TestWrongClockIsKnown(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		for _, step := range []struct {
-			skew int64
-			line string
-		}{{dayMS, "a clock disagrees"}, {0, "clocks agree again"}} {
+			skew  int64
+			wrong int
+		}{{dayMS, 1}, {0, 0}} {
 			g.members[2].skew.Store(step.skew)
 			time.Sleep(2 * clockInterval)
-			if n := g.log.count(step.line); n != len(g.members) {
-				t.Errorf("%q was logged %d times", step.line, n)
+			for _, m := range g.members {
+				if wrong := m.WrongClocks(); len(wrong) != step.wrong {
+					t.Errorf("with a skew of %d ms, the wrong clocks are %v", step.skew, wrong)
+				}
 			}
 		}
 	})

@@ -29,8 +29,6 @@ const (
 	changeTimeout = 3 * time.Second
 	// minTick is the shortest time between two entries that only advance time.
 	minTick = 20 * time.Millisecond
-	// A leader warns if the log time is more than aheadWarning ahead of the voters' clocks.
-	aheadWarning = time.Second
 	// inFlightEntries is how far a voter may seem to lag only because its answers are in flight.
 	inFlightEntries = 64
 	// tickLagEntries is how far the safe index may fall behind before a tick tells it.
@@ -128,8 +126,7 @@ type leaderTerm struct {
 
 	tickedBytes int64 // that the keys took when ticks had last kept up: see proposeExtraTicks
 
-	unfinished  bool // gate changes or evictions remain, so the next round is due soon
-	warnedAhead bool // see warnIfAhead
+	unfinished bool // gate changes or evictions remain, so the next round is due soon
 
 	stalled bool // see watchStall
 
@@ -157,7 +154,6 @@ func (r *leaderTerm) round(ctx context.Context) {
 	r.unfinished = false
 	r.watchStall()
 	g.timekeeper.checkClock()
-	r.warnIfAhead()
 	if _, held := g.replica.Held(); held {
 		m := g.topology.Map()
 		r.members(ctx, m) // a change of the members may let the group go on

@@ -222,7 +222,7 @@ func (d *diskSpace) growth() *logGrowth {
 func (d *diskSpace) watchDisk() {
 	t := time.NewTimer(fullReport)
 	defer t.Stop()
-	for full := false; ; {
+	for {
 		select {
 		case <-t.C:
 			t.Reset(replica.UntilAligned(fullReport))
@@ -230,10 +230,7 @@ func (d *diskSpace) watchDisk() {
 		case <-d.stop:
 			return
 		}
-		if now := d.isFull(); now != full {
-			full = now
-			d.log.Warn("the disk's space has changed", "full", full)
-		}
+		full := d.isFull()
 		if leader, _ := d.replica.Leader(); full && leader != "" && leader != d.opt.ServerID {
 			ctx, cancel := context.WithTimeout(context.Background(), fullReport)
 			_, err := d.call(ctx, leader, fullMethod, []byte(d.opt.ServerID))

@@ -129,7 +129,8 @@ func keysOf[V any](a, b map[string]V) []string {
 func (c *client) isOurs(t *testing.T, name string) bool {
 	t.Helper()
 	switch name {
-	case "cluster|groups", "cluster|verify", "cluster|rebalance", "cluster|recover": // ours
+	case "cluster|groups", "cluster|verify", "cluster|rebalance", "cluster|recover",
+		"cluster|health": // ours
 		return true
 	}
 	_, docs := c.ask(t, "COMMAND", "DOCS", name)

@@ -47,7 +47,7 @@ func TestMapIsWrittenWhenThereIsSpace(t *testing.T) {
 		slotmap.Group{ID: r.Founding})
 	i := identity.New(s, r)
 	ag := &Agent{Process: &process.Process{Log: quiet}, identity: i,
-		topology: topology.New(m, i, quiet, nil), mu: process.NewLock()}
+		topology: topology.New(m, i, nil), mu: process.NewLock()}
 	s.full = true
 	if ag.trySaveMap() {
 		t.Error("written to a full disk")

@@ -74,28 +74,18 @@ func otherFollowers(m *slotmap.Map, self slotmap.NodeID) (others []*slotmap.Node
 func (ag *Agent) checkLink(n *slotmap.Node) {
 	ctx, cancel := context.WithTimeout(ag.Ctx, process.CallTimeout)
 	defer cancel()
-	addr := ag.addresses.BusAddr(n)
-	id, err := ag.addresses.NodeAt(ctx, addr)
-	reached := id == n.ID
-	switch before := ag.links.note(n.ID, reached); {
-	case reached && before >= linkFailures:
-		ag.Log.Info("the other follower is reached again", "peer", n.ID)
-	case !reached && before+1 == linkFailures:
-		ag.Log.Warn("another follower is not reached: if their master dies, none may be elected",
-			"peer", n.ID, "address", addr, "error", err)
-	}
+	id, _ := ag.addresses.NodeAt(ctx, ag.addresses.BusAddr(n))
+	ag.links.note(n.ID, id == n.ID)
 }
 
-// note records the result of a call, and returns how many had failed in a row before it.
-func (l *followerLinks) note(id slotmap.NodeID, reached bool) (before int) {
+// note records the result of a call.
+func (l *followerLinks) note(id slotmap.NodeID, reached bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	before = l.failures[id]
 	l.failures[id]++
 	if reached {
 		delete(l.failures, id)
 	}
-	return before
 }
 
 // IsUnreachable reports whether the latest calls to another follower have failed.

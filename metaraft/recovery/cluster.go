@@ -86,6 +86,7 @@ type Cluster struct {
 	sealing   process.Lock           // held while the seal is changed
 	seed      atomic.Pointer[Seed]   // loaded under the present seal, and not written yet
 	successor atomic.Pointer[string] // the cluster in which a peer was last found: see OnRecovered
+	stuck     atomic.Pointer[error]  // why follow has last failed; nil: it has not
 	wake      chan struct{}          // makes Run look at once; capacity 1
 }
 

@@ -40,9 +40,6 @@ const (
 	stepTimeout = 30 * time.Second
 	// followInterval is how often a sealed node asks for the outcome.
 	followInterval = 200 * time.Millisecond
-	// A node names the command in its log after leaderlessTimeouts node time-outs without a
-	// metadata leader, and then every adviceInterval.
-	leaderlessTimeouts = 10
 )
 
 // request is the body of all calls. Which fields count depends on the method.
@@ -343,18 +340,13 @@ func (c *Cluster) look() {
 	}
 }
 
-// Run follows the outcome of recoveries, and says in the log when one is needed, until ctx ends.
+// Run follows the outcome of recoveries until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
-	var advised time.Time
-	led := time.Now() // when a metadata leader was last known
 	for {
-		err := c.follow(ctx)
-		if meta := c.dep.Meta(); meta != nil && meta.Leader() != "" {
-			led = time.Now()
-		}
-		if time.Since(advised) >= adviceInterval &&
-			time.Since(led) >= leaderlessTimeouts*c.dep.NodeTimeout() && c.advise(ctx, err) {
-			advised = time.Now()
+		if err := c.follow(ctx); err == nil {
+			c.stuck.Store(nil)
+		} else {
+			c.stuck.Store(&err)
 		}
 		wait := followInterval
 		if c.seal() == nil {
@@ -369,21 +361,15 @@ func (c *Cluster) Run(ctx context.Context) {
 	}
 }
 
-// advise logs what to do about the lack of a metadata leader, and reports whether it has. stuck is
-// why the outcome of a recovery cannot be followed, if that is so.
-func (c *Cluster) advise(ctx context.Context, stuck error) bool {
-	switch seal := c.seal(); {
-	case stuck != nil:
-		c.dep.Logger.Error("this node cannot follow the outcome of a recovery", "error", stuck)
-	case seal != nil:
-		c.dep.Logger.Warn(seal.Advice().Error())
-	case c.dep.Meta() != nil && !c.mayElect(ctx) && ctx.Err() == nil:
-		c.dep.Logger.Error("the metadata group has no majority: start the nodes that are down. " +
-			"If they are gone for good, run redoubt-cluster recover, or CLUSTER RECOVER PREPARE")
-	default:
-		return false
+// Advice says what an operator must do about a recovery for which this node is sealed, or "".
+func (c *Cluster) Advice() string {
+	if stuck := c.stuck.Load(); stuck != nil {
+		return "this node cannot follow the outcome of a recovery: " + (*stuck).Error()
 	}
-	return true
+	if seal := c.seal(); seal != nil {
+		return seal.Advice().Error()
+	}
+	return ""
 }
 
 // mayElect reports whether the metadata group can elect a leader, as far as this node can tell.

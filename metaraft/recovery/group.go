@@ -25,8 +25,6 @@ const (
 	changeTimeout = 10 * time.Second
 	// leadTimeout is how long COMMIT waits for the successor's master. A large seed loads longer.
 	leadTimeout = 10 * time.Second
-	// adviceInterval is how often the log says that a group, or the cluster, waits for an operator.
-	adviceInterval = time.Minute
 )
 
 // Topology is what the recovery of one group needs of the metadata group.
@@ -272,19 +270,11 @@ func (r *Group) change(ctx context.Context, c slotmap.Change) (*slotmap.Map, err
 	return m, nil
 }
 
-// Run keeps this node's plan and the map in step, and says in the log when this node's group waits
-// for an operator. It returns when ctx ends.
+// Run keeps this node's plan and the map in step. It returns when ctx ends.
 func (r *Group) Run(ctx context.Context) {
-	var warned time.Time
 	for {
 		changed := r.dep.Topology.Changed()
 		r.dropStale(ctx)
-		if advice := r.ownAdvice(); advice == "" {
-			warned = time.Time{}
-		} else if time.Since(warned) >= adviceInterval {
-			r.dep.Logger.Warn("this node's group has no master", "hint", advice)
-			warned = time.Now()
-		}
 		select {
 		case <-ctx.Done():
 			return
@@ -292,19 +282,6 @@ func (r *Group) Run(ctx context.Context) {
 		case <-time.After(replica.UntilAligned(time.Second)):
 		}
 	}
-}
-
-// ownAdvice is Advice for this node's group, if that is sealed, or has had the time to elect a
-// master and has none.
-func (r *Group) ownAdvice() string {
-	m, member := r.dep.Topology.Map(), r.dep.Member()
-	g := m.GroupOf(r.dep.Topology.Self())
-	waits := member != nil && member.Leader() == "" &&
-		member.Replica().LeaderSilence() >= electionWait*r.dep.NodeTimeout()
-	if g == nil || g.Recovery == nil && !waits {
-		return ""
-	}
-	return Advice(m, g)
 }
 
 // dropStale forgets this node's plan if the map has ended it, and cancels a plan in the map that

@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"log/slog"
 	"sync"
 	"time"
 
@@ -15,7 +14,6 @@ const forgetRepeatLimit = 60 * time.Second
 // forgotten are the nodes that left the map a short while ago. Groups may still need their votes
 // for the change of configuration that removes them.
 type forgotten struct {
-	log   *slog.Logger
 	mu    sync.Mutex // guards nodes
 	nodes map[slotmap.NodeID]formerNode
 }
@@ -26,13 +24,8 @@ type formerNode struct {
 	at time.Time
 }
 
-// watch records the nodes that leave the map, so that FORGET can be repeated on any node. It also
-// warns when the cluster becomes a single group of two.
+// watch records the nodes that leave the map, so that FORGET can be repeated on any node.
 func (f *forgotten) watch(before, now *slotmap.Map) {
-	if twoNodesOneGroup(now) && !twoNodesOneGroup(before) {
-		f.log.Warn("a group of two has no third node for a witness: its writes wait for both members, " +
-			"and the loss of either stops it")
-	}
 	for _, node := range before.Nodes() {
 		if now.Node(node.ID) == nil {
 			f.add(node)
@@ -61,11 +54,6 @@ func (f *forgotten) recent() (nodes []*slotmap.Node) {
 		}
 	}
 	return nodes
-}
-
-// twoNodesOneGroup reports whether a cluster of two nodes has them in one group.
-func twoNodesOneGroup(m *slotmap.Map) bool {
-	return len(m.Nodes()) == 2 && len(m.Groups()) == 1
 }
 
 // ForgottenNode returns a node that has left the map a short while ago, nil if none has that id.

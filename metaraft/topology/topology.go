@@ -3,7 +3,6 @@ package topology
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,11 +39,8 @@ type Topology struct {
 }
 
 // New begins with the map m. onNewer sees each newer map of the same cluster first.
-func New(
-	m *slotmap.Map, i *identity.Identity, log *slog.Logger, onNewer func(*slotmap.Map),
-) *Topology {
+func New(m *slotmap.Map, i *identity.Identity, onNewer func(*slotmap.Map)) *Topology {
 	t := &Topology{identity: i, changed: make(chan struct{}), onNewer: onNewer}
-	t.forgotten.log = log
 	t.blocked = i.IsJoining() // until it is known where this node belongs
 	t.current.Store(m)
 	t.first.Store(m)

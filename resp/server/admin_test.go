@@ -19,6 +19,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/acl"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/resp/server/health"
 	"github.com/redoubtdb/redoubt/resp/server/info"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -87,6 +88,12 @@ var (
 func (f *fakeInspector) Groups() []cluster.GroupStatus { return f.groups }
 func (f *fakeInspector) Verify(context.Context) ([]cluster.VerifyResult, error) {
 	return f.verify, f.waitErr
+}
+func (f *fakeInspector) Health() cluster.Health          { return f }
+func (f *fakeInspector) Brief() *health.Report           { return &health.Report{} }
+func (f *fakeInspector) Unreachable(slotmap.NodeID) bool { return false }
+func (f *fakeInspector) Survey(context.Context) (*health.Survey, error) {
+	return &health.Survey{}, nil
 }
 func (f *fakeInspector) Links() []cluster.LinkInfo                 { return f.links }
 func (f *fakeInspector) Data() DataInspector                       { return f }

@@ -31,8 +31,6 @@ const (
 	// giveWayLimit bounds the wait in giveWay, and giveWayPoll is its polling interval.
 	giveWayLimit = 200 * time.Millisecond
 	giveWayPoll  = 2 * time.Millisecond
-	// warnPause is the shortest time between two warnings about the same lasting problem.
-	warnPause = 10 * time.Second
 	// toleratedAhead is how far the target's time may be ahead without an effect on expiries.
 	toleratedAhead = 100 * time.Millisecond
 	// toleratedDrift is how much too soon keys may expire before they are copied anew.
@@ -59,7 +57,6 @@ type arrival struct {
 	mu       sync.Mutex // guards the rest
 	progress Progress
 	meter    meter
-	warned   time.Time // when a failed step was last logged
 }
 
 // receive starts the work on a migration to this group unless it is going on.
@@ -126,18 +123,13 @@ func (a *arrival) run(ctx context.Context) {
 	}
 }
 
-// note records the outcome of a step in the progress. It logs a failure at most once in warnPause,
-// since the source may be down for days.
+// note records the outcome of a step in the progress. The node logs a problem that lasts.
 func (a *arrival) note(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if err == nil {
-		a.progress.Problem = ""
-		return
-	}
-	if a.progress.Problem = err.Error(); time.Since(a.warned) >= warnPause {
-		a.warned = time.Now()
-		a.mv.Log.Warn("a step of a migration has failed", "migration", a.id, "error", err)
+	a.progress.Problem = ""
+	if err != nil {
+		a.progress.Problem = err.Error()
 	}
 }
 

@@ -32,6 +32,7 @@ type inspector struct {
 	shard     *shard
 	agent     *agent.Agent
 	saves     *saves
+	monitor   *monitor
 	waits     [measures]replicaWaits
 }
 
@@ -317,6 +318,14 @@ func awaitsWitness(m *slotmap.Map, g *shardgroup.Group) bool {
 	})
 }
 
+// Some of the answers of groupPending and Unsettled, which a health.Report tells apart.
+const (
+	noLeader        = "the group has no leader"
+	slotsNotServed  = "slots are not served yet"
+	keysOnTheirWay  = "keys of slots are on their way"
+	restartsMembers = "it has yet to restart its members for a new cluster-node-timeout"
+)
+
 // groupPending says what differs here between the map and this node's own group, "" when nothing
 // does: missing members, votes that were not given yet, slots not yet served.
 func (in *inspector) groupPending() string {
@@ -385,9 +394,9 @@ func (in *inspector) slotsPending(m *slotmap.Map, g *shardgroup.Group) string {
 	case gates.Missed:
 		return shardgroup.ErrMissedSteps.Error()
 	case !gates.All:
-		return "slots are not served yet"
+		return slotsNotServed
 	case gates.FormerKeys || len(g.Machine().Stages()) > 0:
-		return "keys of slots are on their way"
+		return keysOnTheirWay
 	}
 	return ""
 }
@@ -398,7 +407,7 @@ func (in *inspector) leaderPending(m *slotmap.Map, g *shardgroup.Group) string {
 	if g.Replica().Installing() { // heartbeats wait behind the snapshot
 		return "this node has yet to copy the group's data"
 	}
-	const why = "the group has no leader"
+	const why = noLeader
 	if w, ok := g.Replica().Awaited(); ok {
 		return why + ": " + w.Describe(m.NameOf) + ". Start what is down; " +
 			"if it is gone for good, send CLUSTER FAILOVER TAKEOVER"

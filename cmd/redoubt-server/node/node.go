@@ -9,6 +9,7 @@
 //   - admin: commands that change the cluster (admin.go, failover.go, migrate.go, recover.go)
 //   - saves: snapshots on demand (saves.go)
 //   - inspector: what the frontend shows (inspect.go)
+//   - monitor: how the node and the cluster are doing (health.go, health_report.go)
 //   - peers: where published messages go, and calls to all nodes (publish.go, ask.go)
 //
 // What only simulations ask of a Node is in simulation.go.
@@ -56,6 +57,7 @@ type Node struct {
 	seeds      *recovery.Seeds
 	admin      *admin
 	inspector  *inspector
+	monitor    *monitor
 	peers      *peers
 	proxy      *forward.Proxy
 	server     *server.Server
@@ -116,6 +118,7 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	n.Goroutines.Go(n.addresses.MarkedMastersLoop)
 	n.Goroutines.Go(n.agent.OwnMarkLoop)
 	n.Goroutines.Go(n.saves.pointsLoop)
+	n.Goroutines.Go(n.monitor.watchLoop)
 	n.membership.Resume()
 	if cfg.Load().Standalone.Alone {
 		if err := n.serveAlone(); err != nil {
@@ -149,7 +152,7 @@ func compose(p *process.Process, table *command.Table) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.topology = topology.New(m, id, p.Log, func(now *slotmap.Map) { n.agent.NoteGenerations(now) })
+	n.topology = topology.New(m, id, func(now *slotmap.Map) { n.agent.NoteGenerations(now) })
 	if n.addresses, err = topology.NewAddresses(p, id, n.topology); err != nil {
 		return nil, err
 	}
@@ -179,9 +182,10 @@ func compose(p *process.Process, table *command.Table) (*Node, error) {
 			NodeTimeout: p.NodeTimeout, Logger: p.Log,
 		}),
 	}
+	n.monitor = newMonitor(n)
 	n.inspector = &inspector{
 		Process: p, identity: id, topology: n.topology, addresses: n.addresses, shard: n.shard,
-		agent: n.agent, saves: n.saves,
+		agent: n.agent, saves: n.saves, monitor: n.monitor,
 	}
 	n.peers = &peers{
 		Process: p, topology: n.topology, id: rand.Uint64(), queues: make(map[string]*queue),
@@ -214,6 +218,7 @@ func (n *Node) startCluster() (greeted bool, err error) {
 	n.admin.recovery.Handle(b)
 	n.admin.whole.Handle(b)
 	b.Handle(methodAwaitMap, n.serveAwaitMap)
+	b.Handle(methodReport, n.monitor.serveReport)
 	if err := n.Ports.Open(busPort(n.Config.Load()), b.Listen); err != nil {
 		return false, fmt.Errorf("opening the cluster bus: %w", err)
 	}

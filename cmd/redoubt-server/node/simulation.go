@@ -55,7 +55,7 @@ func (n *Node) Unsettled() string {
 	}
 	why := cmp.Or(n.inspector.groupPending(), member.Pending())
 	if why == "" && n.agent.IsRestarting() {
-		return "it has yet to restart its members for a new cluster-node-timeout"
+		return restartsMembers
 	}
 	return why
 }

@@ -19,8 +19,10 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/resp/server/health"
 )
 
 // Errors of TLS directives that do not go together.
@@ -37,6 +39,7 @@ var (
 type Store struct {
 	server atomic.Pointer[tls.Config] // for clients; nil: there is no TLS port
 	client atomic.Pointer[tls.Config] // for MIGRATE; nil: it speaks no TLS
+	inUse  atomic.Pointer[[]health.Certificate]
 }
 
 // Load reads the files that the directives name, and uses them if all are right.
@@ -62,6 +65,36 @@ func (s *Store) Load(d *config.TLS) error {
 func (s *Store) Use(server, client *tls.Config) {
 	s.server.Store(server)
 	s.client.Store(client)
+	var inUse []health.Certificate
+	own, forTargets := expiry(server), expiry(client)
+	if !own.IsZero() {
+		inUse = append(inUse, health.Certificate{Directive: "tls-cert-file", Expires: own})
+	}
+	if !forTargets.IsZero() && !forTargets.Equal(own) {
+		inUse = append(inUse, health.Certificate{Directive: "tls-client-cert-file", Expires: forTargets})
+	}
+	s.inUse.Store(&inUse)
+}
+
+// InUse returns the certificates that the node shows. The caller must not change them.
+func (s *Store) InUse() []health.Certificate {
+	if inUse := s.inUse.Load(); inUse != nil {
+		return *inUse
+	}
+	return nil
+}
+
+// expiry returns the earliest end in the chain of a configuration; zero if it has none.
+func expiry(cfg *tls.Config) (end time.Time) {
+	if cfg == nil || len(cfg.Certificates) == 0 {
+		return end
+	}
+	for _, der := range cfg.Certificates[0].Certificate {
+		if c, err := x509.ParseCertificate(der); err == nil && (end.IsZero() || c.NotAfter.Before(end)) {
+			end = c.NotAfter
+		}
+	}
+	return end
 }
 
 // Check returns what is wrong with the files that the directives name.

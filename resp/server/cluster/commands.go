@@ -65,7 +65,7 @@ func Commands() []Command {
 	var all []Command
 	for _, story := range [][]Command{
 		infoCommands(), nodeCommands(), groupCommands(), slotCommands(), migrationCommands(),
-		rebalanceCommands(), memberCommands(), epochCommands(),
+		rebalanceCommands(), memberCommands(), epochCommands(), healthCommands(),
 	} {
 		all = append(all, story...)
 	}
@@ -96,6 +96,7 @@ func Help() []string {
 		" Return up to <count> keys of a slot that this node holds.",
 		"GETSLOTMIGRATIONS", " Show the migrations of slots from and to this node's shard.",
 		"GROUPS", " Show the Raft groups that this node is a member of.",
+		"HEALTH", " Ask all nodes how they are, and show a verdict with its reasons, as JSON.",
 		"INFO", " Show the state of the cluster.",
 		"KEYSLOT <key>", " Return the slot of a key.",
 		"LINKS", " Show the connections of the cluster bus, with their buffers.",

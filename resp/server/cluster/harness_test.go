@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/resp/server/health"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -131,6 +133,17 @@ type fakeInspector struct {
 	replication ReplicationStatus
 	keys        map[uint16][]string
 	bytes       map[uint16]int64
+	report      health.Report
+	unreachable []slotmap.NodeID
+}
+
+func (f *fakeInspector) Health() Health        { return f }
+func (f *fakeInspector) Brief() *health.Report { return &f.report }
+func (f *fakeInspector) Survey(context.Context) (*health.Survey, error) {
+	return &health.Survey{Verdict: f.report.Verdict}, nil
+}
+func (f *fakeInspector) Unreachable(id slotmap.NodeID) bool {
+	return slices.Contains(f.unreachable, id)
 }
 
 func (f *fakeInspector) Groups() []GroupStatus                          { return f.groups }

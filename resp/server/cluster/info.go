@@ -92,7 +92,8 @@ func (v *view) myEpoch() uint64 {
 
 func (h *Handler) info(_ context.Context, _ [][]byte, w *resp.Writer) {
 	v := h.view()
-	w.Verbatim("txt", v.infoText()+h.mismatchText()+v.skippedText()+h.levelText())
+	w.Verbatim("txt", v.infoText()+h.mismatchText()+v.skippedText()+h.levelText()+
+		healthText(h.node.Inspect.Health().Brief()))
 }
 
 // levelText is the lines of CLUSTER INFO about the cluster's level: what it is, and which nodes

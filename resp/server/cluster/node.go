@@ -153,6 +153,7 @@ type Inspector interface {
 	Groups() []GroupStatus
 	Verify(ctx context.Context) ([]VerifyResult, error)
 	Links() []LinkInfo
+	Health() Health
 }
 
 // Data looks into the keys and the replication of this node's own group, locally and without a
@@ -198,7 +199,7 @@ type GroupStatus struct {
 	Held       uint64        // the entry before which the member is held, 0: it is not
 	Panics     uint64        // commands that panicked
 
-	WrongClocks string // NODE=SECONDS,… for the clocks that disagree with the median
+	WrongClocks map[slotmap.NodeID]float64 // seconds ahead of the median, of those that disagree
 
 	// Pending is what still differs from the map (members, votes, leader, slots), "" when nothing
 	// does. The node's own data group and the metadata group have it.

@@ -110,7 +110,7 @@ func (v *view) nodeFlags(n *slotmap.Node) string {
 func (v *view) pong(n *slotmap.Node) int64 {
 	since, known := v.heard[n.ID]
 	switch {
-	case n.ID == v.self, !known && n.Failed:
+	case n.ID == v.self, !known && v.isDisconnected(n):
 		return 0
 	case known:
 		return v.now.Add(-since).UnixMilli()
@@ -118,8 +118,14 @@ func (v *view) pong(n *slotmap.Node) int64 {
 	return v.now.UnixMilli()
 }
 
+// isDisconnected reports whether a node is marked as failed, or this one does not reach it. The
+// latter sets no flag: clients would give up a master that only this node misses.
+func (v *view) isDisconnected(n *slotmap.Node) bool {
+	return n.ID != v.self && (n.Failed || slices.Contains(v.unreached, n.ID))
+}
+
 func (v *view) link(n *slotmap.Node) string {
-	if n.Failed && n.ID != v.self {
+	if v.isDisconnected(n) {
 		return "disconnected"
 	}
 	return "connected"

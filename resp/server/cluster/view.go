@@ -33,6 +33,7 @@ type view struct {
 	// nodes at whose addresses another cluster answers, or another member
 	displaced []slotmap.NodeID
 	accepting []slotmap.NodeID // see Topology.AcceptsClients
+	unreached []slotmap.NodeID // see Health.Unreachable
 }
 
 // glance returns a partial view that suffices for roles and owners. It is cheaper than view.
@@ -68,6 +69,9 @@ func (h *Handler) view() *view {
 		}
 		if h.node.Topology.AcceptsClients(n) {
 			v.accepting = append(v.accepting, n.ID)
+		}
+		if h.node.Inspect.Health().Unreachable(n.ID) {
+			v.unreached = append(v.unreached, n.ID)
 		}
 	}
 	status := h.node.Data().Replication()

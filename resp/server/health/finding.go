@@ -1,6 +1,10 @@
 package health
 
-import "github.com/redoubtdb/redoubt/slotmap"
+import (
+	"slices"
+
+	"github.com/redoubtdb/redoubt/slotmap"
+)
 
 // Level says how bad a finding is.
 type Level string
@@ -69,37 +73,46 @@ const (
 type Rule struct {
 	Code    Code
 	Level   Level
-	Meaning string
+	Meaning string // a clause, to stand in a sentence
 	Runbook string // the anchor of its section in docs/runbook.md, "" if there is none
 }
 
-// Rules returns all codes, the worst first.
-func Rules() []Rule {
-	const majority, network = "a-majority-is-lost", "nodes-do-not-reach-each-other"
-	return []Rule{
-		{SlotsDown, Critical, "A group with slots has no master", majority},
-		{StaleMaster, Critical, "Clients are sent to a dead master, as the map cannot change", majority},
-		{SlotsUnassigned, Critical, "Slots have no owner", ""},
-		{NoMetadataLeader, Warning, "The metadata group has no leader", majority},
-		{NodeDown, Warning, "Nodes do not answer", network},
-		{NoSpareNode, Warning, "A group stops if one more node fails", ""},
-		{NoSpareMachine, Warning, "A group stops if one machine fails, or one of three zones", ""},
-		{LinkCut, Warning, "Nodes that are up do not reach each other", network},
-		{GroupPending, Warning, "A member is behind, or lacks its vote", ""},
-		{DiskFull, Warning, "Only the reserve is left", "a-full-disk"},
-		{DiskLow, Warning, "The next snapshot may not fit", "a-full-disk"},
-		{DiskHangs, Warning, "A write to the disk hangs", "a-disk-that-fails-or-hangs"},
-		{SnapshotFailed, Warning, "The last snapshot failed, so the log grows", ""},
-		{StoresSetAside, Warning, "A node keeps what may be a last copy", "stores-that-were-set-aside"},
-		{WrongClock, Warning, "A clock is over a second from its group's median", "wrong-clocks"},
-		{LogTimeAhead, Warning, "A group's log time is ahead of its clocks", "wrong-clocks"},
-		{Indeterminate, Warning, "Writes were lately answered `-INDETERMINATE`", ""},
-		{MembersDiffer, Warning, "Members of a group have differed", "members-that-differ"},
-		{CommandPanicked, Warning, "A command ran into a bug", "commands-that-panic"},
-		{MemberHeld, Warning, "Processes die at an entry", "entries-at-which-processes-die"},
-		{MigrationStuck, Warning, "The steps of a migration fail", "a-migration-fails"},
-		{CertificateEnds, Warning, "A certificate expires within 14 days", ""},
-		{UpgradePending, Note, "Nodes of an older release hold the level back", ""},
-		{OneMachine, Note, "All nodes are on one machine", ""},
-	}
+const (
+	lostMajority = "a-majority-is-lost"
+	network      = "nodes-do-not-reach-each-other"
+)
+
+var rules = []Rule{
+	{SlotsDown, Critical, "a group with slots has no master", lostMajority},
+	{StaleMaster, Critical, "clients are sent to a dead master", lostMajority},
+	{SlotsUnassigned, Critical, "slots have no owner", ""},
+	{NoMetadataLeader, Warning, "the metadata group has no leader", lostMajority},
+	{NodeDown, Warning, "a node does not answer", network},
+	{DiskFull, Warning, "a disk is full", "a-full-disk"},
+	{DiskHangs, Warning, "a disk hangs", "a-disk-that-fails-or-hangs"},
+	{MemberHeld, Warning, "a process dies at an entry", "entries-at-which-processes-die"},
+	{MembersDiffer, Warning, "members of a group have differed", "members-that-differ"},
+	{NoSpareNode, Warning, "a group cannot lose a node", ""},
+	{NoSpareMachine, Warning, "a group cannot lose a machine or a zone", ""},
+	{LinkCut, Warning, "nodes do not reach each other", network},
+	{GroupPending, Warning, "a member is behind, or lacks its vote", ""},
+	{DiskLow, Warning, "a disk is nearly full", "a-full-disk"},
+	{SnapshotFailed, Warning, "a snapshot has failed", ""},
+	{StoresSetAside, Warning, "a node has set stores aside", "stores-that-were-set-aside"},
+	{WrongClock, Warning, "a clock is wrong", "wrong-clocks"},
+	{LogTimeAhead, Warning, "a group's log time is ahead", "wrong-clocks"},
+	{CommandPanicked, Warning, "a command ran into a bug", "commands-that-panic"},
+	{MigrationStuck, Warning, "a migration makes no progress", "a-migration-fails"},
+	{CertificateEnds, Warning, "a certificate ends within 14 days", ""},
+	{Indeterminate, Note, "writes were lately answered INDETERMINATE", ""},
+	{UpgradePending, Note, "nodes hold the level back", ""},
+	{OneMachine, Note, "all nodes are on one machine", ""},
 }
+
+// Rules returns all codes, the worst first.
+func Rules() []Rule { return slices.Clone(rules) }
+
+// rank is the place of one of this package's codes in Rules.
+func (c Code) rank() int { return slices.IndexFunc(rules, func(r Rule) bool { return r.Code == c }) }
+
+func (c Code) rule() Rule { return rules[c.rank()] }

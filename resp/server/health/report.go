@@ -154,3 +154,13 @@ func (r *Report) HasMetadataLeader() bool {
 	meta := r.Replica("")
 	return meta != nil && meta.Leader != ""
 }
+
+// Adopt copies into a report what a survey says of the whole cluster.
+func (r *Report) Adopt(s *Survey) {
+	r.Verdict, r.Slots, r.Findings = s.Verdict, s.Slots, s.Findings
+	for _, n := range s.Nodes {
+		if !n.Up {
+			r.Down = append(r.Down, n.ID)
+		}
+	}
+}

@@ -51,6 +51,9 @@ type Survey struct {
 	Groups     []Group     `json:"groups"` // by first slot; those without slots last
 	Metadata   Group       `json:"metadata"`
 	Migrations []Migration `json:"migrations,omitempty"` // those under way
+
+	// Forgotten are the nodes that have left within the last minute.
+	Forgotten []Node `json:"forgotten,omitempty"`
 }
 
 // Slots counts slots. The three numbers add up to 16384.

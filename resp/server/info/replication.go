@@ -3,6 +3,7 @@ package info
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -140,7 +141,11 @@ func writeGroup(g *cluster.GroupStatus, b *text) {
 	b.put("raft_held_entry", g.Held)
 	b.flag("raft_lease_valid", g.LeaseValid)
 	b.put("raft_time_ahead_seconds", int64(g.TimeAhead.Round(time.Second).Seconds()))
-	b.put("raft_wrong_clocks", g.WrongClocks)
+	var clocks []string
+	for _, id := range slices.Sorted(maps.Keys(g.WrongClocks)) {
+		clocks = append(clocks, fmt.Sprintf("%s=%+.0f", id, g.WrongClocks[id]))
+	}
+	b.put("raft_wrong_clocks", strings.Join(clocks, ","))
 	b.put("raft_voters", strings.Join(roles["voter"], ","))
 	b.put("raft_learners", strings.Join(roles["learner"], ","))
 	b.put("raft_witness", strings.Join(roles["witness"], ","))

@@ -1,0 +1,119 @@
+package health
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/redoubtdb/redoubt/slotmap"
+)
+
+// The findings about single nodes, from their reports.
+
+const (
+	// A disk is low when it has no room for lowDiskSnapshots more snapshots, or under lowDiskBytes.
+	lowDiskSnapshots = 2
+	lowDiskBytes     = 256 << 20
+	// certificateNotice is how long before its end a certificate is a finding.
+	certificateNotice = 14 * 24 * time.Hour
+	// maxTimeAheadSeconds is how far a group's log time may be ahead without a finding.
+	maxTimeAheadSeconds = 1
+)
+
+// fault adds a finding about one node. The text follows the node's address.
+func (j *judge) fault(code Code, id slotmap.NodeID, next, format string, args ...any) {
+	j.add(Finding{Code: code, Nodes: []slotmap.NodeID{id}, Next: next,
+		Text: j.addr(id) + " " + fmt.Sprintf(format, args...)})
+}
+
+func (j *judge) findFaults() {
+	clocks := map[slotmap.NodeID]float64{} // each member of a group tells of the same ones
+	for _, n := range j.s.Nodes {
+		if n.Report == nil {
+			continue
+		}
+		j.findDiskFaults(n.ID, n.Report)
+		j.findCertificates(n.ID, n.Report)
+		for _, r := range n.Report.Replicas {
+			j.findMemberFaults(n.ID, &r)
+			maps.Copy(clocks, r.WrongClocks)
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(clocks)) {
+		j.fault(WrongClock, id, "Set it right, before a second one fails",
+			"has a clock that is %+.0f seconds from the median of its group", clocks[id])
+	}
+	for _, m := range j.s.Migrations {
+		if to := j.s.Group(m.To); to != nil && m.Problem != "" {
+			j.fault(MigrationStuck, j.master(to), "It tries again. Mend the cause, or cancel it",
+				"fails to fetch the keys of migration %s: %s", m.ID, m.Problem)
+		}
+	}
+	if len(j.Behind) > 0 {
+		j.add(Finding{Code: UpgradePending, Nodes: j.Behind, Next: "Upgrade these nodes, or remove them",
+			Text: fmt.Sprintf("The cluster stays at level %d because of %s", j.Map.Level,
+				j.addrs(j.Behind))})
+	}
+}
+
+func (j *judge) findDiskFaults(id slotmap.NodeID, r *Report) {
+	const freeSpace = "Free space in its data directory, or enlarge the disk"
+	switch free := r.Disk.FreeBytes; {
+	case r.Disk.Full:
+		j.fault(DiskFull, id, freeSpace, "has a full disk")
+	case free >= 0 && free < max(lowDiskBytes, lowDiskSnapshots*r.Usage.MemoryBytes):
+		j.fault(DiskLow, id, freeSpace, "has only %d MiB of free space, for %d MiB of keys", free>>20,
+			r.Usage.MemoryBytes>>20)
+	}
+	if slices.ContainsFunc(r.Replicas, func(r Replica) bool { return r.Stalled }) {
+		j.fault(DiskHangs, id, "Check the disk, and replace the node if it fails",
+			"waits for a write to its disk")
+	}
+	if r.Disk.SnapshotFailed && r.Ready { // a replica that catches up cannot take one
+		j.fault(SnapshotFailed, id, "Mend what the node logs, and send it BGSAVE",
+			"has failed to write a snapshot, so its log grows")
+	}
+	if n := r.Disk.SetAsideStores; n > 0 {
+		j.fault(StoresSetAside, id, "Import or remove them",
+			"has set aside stores that may be last copies: %d", n)
+	}
+}
+
+func (j *judge) findCertificates(id slotmap.NodeID, r *Report) {
+	for _, c := range r.Certificates {
+		left, ends := c.Expires.Sub(r.Time), "expires"
+		if left <= 0 {
+			ends = "has expired"
+		}
+		if left < certificateNotice {
+			j.fault(CertificateEnds, id, "Renew the file, and load it with CONFIG SET "+c.Directive,
+				"has a certificate in %s that %s at %s", c.Directive, ends,
+				c.Expires.UTC().Format(time.RFC3339))
+		}
+	}
+}
+
+func (j *judge) findMemberFaults(id slotmap.NodeID, r *Replica) {
+	if r.Held != 0 {
+		j.fault(MemberHeld, id, "Upgrade it, or recover the group",
+			"is held before entry %d, at which its process died again and again", r.Held)
+	}
+	if r.Mismatches > 0 {
+		j.fault(MembersDiffer, id, "Send CLUSTER VERIFY, and report this",
+			"has found that the members of its group differ; times: %d", r.Mismatches)
+	}
+	if r.Panics > 0 {
+		j.fault(CommandPanicked, id, "Report this with the node's log",
+			"has undone commands that ran into a bug: %d", r.Panics)
+	}
+	if r.Leading && r.TimeAheadSeconds > maxTimeAheadSeconds {
+		j.fault(LogTimeAhead, id, "Set the clocks right, and import nothing meanwhile",
+			"leads a group whose log time is %.0f seconds ahead, so EXPIREAT comes early",
+			r.TimeAheadSeconds)
+	}
+	if r.Indeterminate > 0 {
+		j.fault(Indeterminate, id, "If this repeats, look for overloaded disks or a bad network",
+			"has lately not learned the outcome of writes: %d", r.Indeterminate)
+	}
+}
