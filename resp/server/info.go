@@ -80,8 +80,8 @@ func (s *Server) AddUsage(u *health.Usage) {
 	}
 }
 
-// Certificates returns those that this node shows to others.
-func (s *Server) Certificates() []health.Certificate { return s.certificates.InUse() }
+// CertificatesInUse returns those that this node shows to others.
+func (s *Server) CertificatesInUse() []health.Certificate { return s.certificates.InUse() }
 
 // UnknownOutcomes counts the requests, forwarded ones too, that were answered INDETERMINATE.
 func (s *Server) UnknownOutcomes() int64 { return s.stats.Unknown.Load() }

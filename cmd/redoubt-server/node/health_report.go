@@ -55,7 +55,7 @@ func (mo *monitor) state() *health.Report {
 		r.Usage.Keys, r.Usage.MemoryBytes = machine.Keys(), machine.Bytes()
 	}
 	if frontend := n.frontend.Load(); frontend != nil {
-		r.Certificates = frontend.Certificates()
+		r.Certificates = frontend.CertificatesInUse()
 	}
 	return r
 }
