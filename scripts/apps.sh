@@ -1,9 +1,11 @@
 #!/bin/sh
-# Installs the packages of jepsen/apps/node/package-lock.json, which the applications in JavaScript need.
-# Node.js 26 has to be there already: Debian's is too old. Without it the tests skip those applications, and say so.
+# Installs the npm packages that the applications in JavaScript need, and those that check the console.
+# Node.js 26 has to be there already: Debian's is too old. Without it those tests are skipped, and say so.
 set -u
-cd "$(dirname "$0")/../jepsen/apps/node"
-if command -v npm >/dev/null && ! cmp -s package-lock.json node_modules/.installed; then
+command -v npm >/dev/null || exit 0
+for dir in jepsen/apps/node cmd/redoubt-server/web/console; do (
+  cd "$(dirname "$0")/../$dir"
+  cmp -s package-lock.json node_modules/.installed && exit
   npm ci --engine-strict --ignore-scripts --no-audit --no-fund --loglevel=error && cp package-lock.json node_modules/.installed
-fi
+) done
 exit 0

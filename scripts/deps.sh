@@ -17,6 +17,7 @@ for module in redis celery rq; do
   /usr/bin/python3 -c "import $module" 2>/dev/null || packages="$packages python3-$module"
 done
 want sidekiq ruby-sidekiq
+want chromium chromium # the test of the console
 want prometheus prometheus
 want prometheus-redis-exporter prometheus-redis-exporter
 [ -z "$packages" ] && exit 0

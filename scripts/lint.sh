@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # gofmt, vet and staticcheck over the whole module, and a look for lines of more than 100 columns;
-# ruff, ruby -w and node --check over the applications of the tests. Prints what is found, and fails if that is anything.
+# ruff, ruby -w and node --check over the applications of the tests; tsc over the console. Prints what is found, and fails if that is anything.
 set -eu
 cd "$(dirname "$0")/.."
 unformatted=$(gofmt -l .)
@@ -26,6 +26,9 @@ fi
 if has node; then
   for file in jepsen/apps/node/*.js; do node --check "$file"; done
 fi
+./scripts/apps.sh
+console=cmd/redoubt-server/web/console
+if has "$console/node_modules/.bin/tsc"; then "$console/node_modules/.bin/tsc" -p "$console"; fi
 go vet ./...
 go vet -tags failpoints ./cmd/redoubt-server
 # What a later Go builds in place of the code that relies on this one's runtime.

@@ -2,7 +2,10 @@ package node
 
 import (
 	"cmp"
+	"net"
+	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -20,13 +23,32 @@ import (
 // How a node describes itself in a health.Report. Nothing here sends a message, and all of it works
 // while the node starts.
 
-// report is state with the frontend's counters.
+// report is state with the counters of traffic.
 func (mo *monitor) report() *health.Report {
 	r := mo.state()
 	if frontend := mo.node.frontend.Load(); frontend != nil {
 		frontend.AddUsage(&r.Usage)
 	}
+	if g := mo.node.shard.Member(); g != nil {
+		commits, took := g.Commits()
+		r.Usage.Commits, r.Usage.CommitMicros = commits, took.Microseconds()
+	}
 	return r
+}
+
+// consoleURL returns where a browser finds this node's console, "" if it has none.
+func consoleURL(me *slotmap.Node, cfg *config.Config) string {
+	if cfg.Network.HTTPPort == 0 || me.ClientHost() == "" {
+		return ""
+	}
+	host := cmp.Or(me.Hostname, me.ClientHost()) // a certificate is likelier to have the name
+	u := url.URL{
+		Scheme: "http", Host: net.JoinHostPort(host, strconv.Itoa(cfg.Network.HTTPPort)), Path: "/",
+	}
+	if cfg.TLS.Serves {
+		u.Scheme = "https"
+	}
+	return u.String()
 }
 
 // state returns the part of a report that is judged.
@@ -50,6 +72,7 @@ func (mo *monitor) state() *health.Report {
 	}
 	if me := m.Node(r.ID); me != nil {
 		r.Addr, r.Machine, r.Zone = me.ClientAddr(), me.ClientHost(), me.Zone
+		r.Console = consoleURL(me, n.Config.Load())
 	}
 	if machine := n.shard.Machine(); machine != nil {
 		r.Usage.Keys, r.Usage.MemoryBytes = machine.Keys(), machine.Bytes()

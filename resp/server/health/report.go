@@ -21,6 +21,7 @@ type Report struct {
 	Addr    string         `json:"addr"` // HOST:PORT for clients
 	Machine string         `json:"machine"`
 	Zone    string         `json:"zone,omitempty"`
+	Console string         `json:"console,omitempty"` // its URL, "" without http-port
 	Version string         `json:"version"`
 	Level   slotmap.Level  `json:"level"` // the cluster's, in this node's map
 
@@ -63,6 +64,11 @@ type Usage struct {
 	Commands      int64 `json:"commands"`
 	CommandMicros int64 `json:"command_micros"`
 	Errors        int64 `json:"errors"` // error replies
+
+	// Commits and CommitMicros count the entries of writes that the node has committed as a master,
+	// and their time from being proposed to being applied.
+	Commits      int64 `json:"commits"`
+	CommitMicros int64 `json:"commit_micros"`
 }
 
 // Disk is the state of a node's data directory.
