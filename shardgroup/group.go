@@ -99,6 +99,7 @@ type Group struct {
 	mover      *migrate.Mover   // likewise
 
 	keepExpired atomic.Bool // see SetActiveExpire
+	stands      stands
 }
 
 // Bootstrap writes the first configuration of a group, this server alone, into an

@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -49,6 +50,9 @@ type queue struct {
 	counting bool       // countArrivals was called since the last arm
 	arrived  int        // requests added since that call
 	closed   bool
+
+	// idle is not nil while the queue is suspended. It is closed once no entry is under way.
+	idle chan struct{}
 
 	// onWait, if not nil, is called with mu held when an armed queue first has requests, but too
 	// few for an entry.
@@ -111,6 +115,10 @@ func (q *queue) arm(more int) (entry []*pending, waited int, ok bool) {
 	if q.closed {
 		return nil, waited, false
 	}
+	if q.idle != nil {
+		q.becomeIdle()
+		return nil, waited, true
+	}
 	if len(q.items) >= q.need {
 		entry = q.take()
 	} else if len(q.items) > 0 {
@@ -124,10 +132,39 @@ func (q *queue) arm(more int) (entry []*pending, waited int, ok bool) {
 func (q *queue) takeArmed() []*pending {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.need == 0 || len(q.items) == 0 {
+	if q.need == 0 || len(q.items) == 0 || q.idle != nil {
 		return nil
 	}
 	return q.take()
+}
+
+// suspend allows no further entry until resume. The result is closed when none is being made or in
+// flight. See stand.go.
+func (q *queue) suspend() <-chan struct{} {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.idle = make(chan struct{})
+	if q.need > 0 {
+		q.becomeIdle()
+	}
+	return q.idle
+}
+
+// becomeIdle arms a suspended queue with a number that add never reaches. q.mu is held.
+func (q *queue) becomeIdle() {
+	q.need = math.MaxInt
+	close(q.idle)
+}
+
+// resume ends a suspension. The commit loop's timer makes an entry of the requests that wait,
+// unless a further request comes first.
+func (q *queue) resume() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.idle, q.need = nil, min(q.need, 1)
+	if q.need > 0 && len(q.items) > 0 {
+		q.notifyWait()
+	}
 }
 
 // finished reports whether the queue is closed and no entry is being made.

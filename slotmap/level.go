@@ -58,6 +58,7 @@ const (
 	//   - Tunnels (bus.KindTunnel), and their binary messages (shardgroup/forward/codec.go).
 	//   - SORT with patterns that name keys in any slot.
 	//   - A SCAN that comes with a slot goes through the cluster (fsm/command/scan_cluster.go).
+	//   - The calls of a backup (shardgroup/backup).
 	LevelThird Level = 3
 
 	// BaseLevel is known to every build that can run beside this one, so what it adds is written

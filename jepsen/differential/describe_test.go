@@ -130,7 +130,7 @@ func (c *client) isOurs(t *testing.T, name string) bool {
 	t.Helper()
 	switch name {
 	case "cluster|groups", "cluster|verify", "cluster|rebalance", "cluster|recover",
-		"cluster|health": // ours
+		"cluster|health", "cluster|backup": // ours
 		return true
 	}
 	_, docs := c.ask(t, "COMMAND", "DOCS", name)

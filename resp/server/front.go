@@ -252,7 +252,7 @@ func clusterCommands() []front {
 		}
 		subs = append(subs, f)
 	}
-	subs = append(subs, helpFront("cluster", "5.0.0", cluster.Help()...))
+	subs = append(subs, backupCommand(), helpFront("cluster", "5.0.0", cluster.Help()...))
 	for i := range subs {
 		subs[i].standalone = refuse(errNoCluster)
 	}

@@ -165,6 +165,7 @@ type Admin interface {
 	Process
 	Debugger
 	DataWriter
+	Backups
 	Announcer
 	ConfigFile
 	UserFile
@@ -204,6 +205,15 @@ type Debugger interface {
 // of one moment.
 type DataWriter interface {
 	WriteData(ctx context.Context, w io.Writer) error
+}
+
+// Backups serves CLUSTER BACKUP.
+type Backups interface {
+	// BeginBackup freezes all groups at one moment, and describes that in JSON. It pauses writes for
+	// limit at most, 0 for the default. users count if the map has none. The backup ends with ctx.
+	BeginBackup(ctx context.Context, limit time.Duration, users []*slotmap.User) ([]byte, error)
+	// ReadBackup returns the next piece of one of a backup's files, and nothing at its end.
+	ReadBackup(ctx context.Context, id string, file int) ([]byte, error)
 }
 
 // Announcer tells the cluster under which addresses this node wants to be known (CONFIG SET

@@ -15,6 +15,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 const (
@@ -383,4 +384,47 @@ func (s *stream) Write(b []byte) (int, error) {
 		return 0, errOutputLimit
 	}
 	return len(b), nil
+}
+
+// CLUSTER BACKUP hands out the keys of all groups as of one moment (shardgroup/backup), with the
+// users and the hashes of their passwords. Many users have +cluster only to find the masters. So it
+// also takes the rights to SYNC and ACL LIST, which show the same.
+
+func backupCommand() front {
+	return front{run: serveBackup, spec: &command.Spec{
+		Name: "backup", Arity: -3, Since: "7.0.0", Tips: []string{"nondeterministic_output"},
+		Flags:      flagsChange | command.NoScript | command.NoMulti,
+		Summary:    "Freeze all shards at one moment, and fetch their keys",
+		Complexity: "O(N) where N is the number of slots, or the size of a piece",
+	}}
+}
+
+func serveBackup(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
+	for _, needed := range [][][]byte{{[]byte("sync")}, {[]byte("acl"), []byte("list")}} {
+		if text := passPermitted(c, &call{spec: s.table.Named(needed), args: needed}); text != "" {
+			w.Error(text)
+			return
+		}
+	}
+	var answer []byte
+	var err error
+	n, isNumber := command.ParseInt(args[len(args)-1])
+	isNumber = isNumber && n >= 0 && n <= math.MaxInt32
+	switch step := strings.ToLower(string(args[2])); {
+	case step == "begin" && (len(args) == 3 || len(args) == 4 && isNumber):
+		var users []*slotmap.User
+		for _, u := range s.users().all {
+			users = append(users, &slotmap.User{Name: u.Name, Rules: u.Rules()})
+		}
+		answer, err = s.admin.BeginBackup(c.Context(), time.Duration(n)*time.Millisecond, users)
+	case step == "read" && len(args) == 5 && isNumber:
+		answer, err = s.admin.ReadBackup(c.Context(), string(args[3]), int(n))
+	default:
+		err = errors.New(resp.ErrSyntax)
+	}
+	if err != nil {
+		w.Error(resp.ErrorText(err))
+		return
+	}
+	w.Bulk(answer)
 }

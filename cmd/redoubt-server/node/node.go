@@ -36,6 +36,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/resp/server/info"
+	"github.com/redoubtdb/redoubt/shardgroup/backup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/forward"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -249,6 +250,7 @@ type administration struct {
 	*admin
 	*saves
 	*topology.Addresses
+	*backup.Service
 }
 
 var _ server.Admin = administration{}
@@ -262,7 +264,7 @@ func (n *Node) startFrontend(
 	}
 	s, err := server.New(server.Deps{
 		Config: n.Config, Topology: n.topology, Shard: n.shard, Inspect: n.inspector,
-		Admin: administration{n.membership, n.admin, n.saves, n.addresses},
+		Admin: administration{n.membership, n.admin, n.saves, n.addresses, n.newBackups()},
 		Peers: n.peers, Events: n.agent.Events, Proxy: n.proxy,
 		ProxyStats: func() info.Forwarding { return info.Forwarding(n.proxy.Stats()) },
 		Specs:      specs, Scripts: engine, Log: n.Log,

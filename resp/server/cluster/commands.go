@@ -78,6 +78,8 @@ func Help() []string {
 		"ADDSLOTS <slot> [<slot> ...]", " Give unassigned slots to this node's shard.",
 		"ADDSLOTSRANGE <start> <end> [<start> <end> ...]",
 		" Give ranges of unassigned slots to this node's shard.",
+		"BACKUP (BEGIN [<max-pause-ms>]|READ <id> <file>)",
+		" Freeze all shards at one moment, and fetch their keys. Use redoubt-cluster backup.",
 		"BUMPEPOCH", " Raise this shard's config epoch above all others.",
 		"CANCELSLOTMIGRATIONS", " Cancel all migrations of slots from this node's shard.",
 		"COUNT-FAILURE-REPORTS <node-id>",

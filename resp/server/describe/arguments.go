@@ -226,6 +226,7 @@ client|tracking status(ON|OFF) [client-id:integer=REDIRECT] [+*prefix=PREFIX] [B
 client|unblock client-id:integer [timeout_error(TIMEOUT|ERROR)]
 cluster|addslots +slot:integer
 cluster|addslotsrange +start-slot_end-slot(start-slot:integer end-slot:integer)
+cluster|backup subcommand(begin=BEGIN([max-pause-ms:integer])|read=READ(id file:integer))
 cluster|count-failure-reports node-id
 cluster|countkeysinslot slot:integer
 cluster|delslots +slot:integer
