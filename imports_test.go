@@ -16,6 +16,8 @@ var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential
 	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet",
 	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll", "jepsen/stall",
 	"resp/server/bind", "jepsen/tier", "jepsen/deploy",
+	"resp/server/bind", "jepsen/tier",
+	"jepsen/scenarios/backup",
 	"jepsen/scenarios/data", "jepsen/scenarios/failover", "jepsen/scenarios/membership",
 	"jepsen/scenarios/network", "jepsen/scenarios/recovery", "jepsen/scenarios/security",
 	"jepsen/scenarios/slots", "jepsen/scenarios/standalone", "jepsen/scenarios/storage"}
@@ -94,6 +96,9 @@ func rules() map[string][]string {
 			"resp/server/health", "slotmap"},
 		"cmd/redoubt-cluster/show":     {},
 		"cmd/redoubt-cluster/manifest": {"persistence/rdb", "slotmap"},
+		"cmd/redoubt-cluster/backup": {"cmd/redoubt-cluster/access", "cmd/redoubt-cluster/manifest",
+			"cmd/redoubt-cluster/show", "resp/client", "resp/server/config", "shardgroup/backup",
+			"slotmap"},
 		"cmd/redoubt-cluster/load": {"cmd/redoubt-cluster/access", "cmd/redoubt-cluster/datadir",
 			"cmd/redoubt-cluster/manifest", "cmd/redoubt-cluster/show", "persistence",
 			"persistence/layout", "persistence/rdb", "resp/client", "slotmap"},

@@ -16,6 +16,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/backup"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/load"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/local"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/recovery"
@@ -40,6 +41,7 @@ func commands() []*cli.Command {
 			unmoved("rebalance", "spread the slots over all masters"),
 		),
 		category("Copy data",
+			backup.Command(),
 			load.RestoreCommand(),
 			load.ImportCommand(),
 		),
