@@ -16,7 +16,6 @@ var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential
 	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet",
 	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll", "jepsen/stall",
 	"resp/server/bind", "jepsen/tier", "jepsen/deploy",
-	"resp/server/bind", "jepsen/tier",
 	"jepsen/scenarios/backup",
 	"jepsen/scenarios/data", "jepsen/scenarios/failover", "jepsen/scenarios/membership",
 	"jepsen/scenarios/network", "jepsen/scenarios/recovery", "jepsen/scenarios/security",

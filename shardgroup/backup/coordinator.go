@@ -133,7 +133,8 @@ func (b *backup) probe(ctx context.Context) error {
 		if m.Count(g.ID) == 0 {
 			continue
 		}
-		p := &part{Group: Group{ID: g.ID, Slots: m.Ranges(g.ID)}, leader: m.Node(g.Leader)}
+		slots := slices.Clone(m.Ranges(g.ID)) // the answers are decoded into it
+		p := &part{Group: Group{ID: g.ID, Slots: slots}, leader: m.Node(g.Leader)}
 		if p.leader == nil {
 			return fmt.Errorf("slots %s have no master", brief(p.Slots))
 		}
