@@ -21,17 +21,17 @@ const (
 )
 
 // openLog opens the log file, or standard output where there is none.
-func openLog(name string) (io.Writer, func(), error) {
+func openLog(name string, format logFormat) (io.Writer, func(), error) {
 	signal.Ignore(syscall.SIGPIPE) // otherwise a pipe without a reader ends the process
 	if name == "" {
-		q := newLogQueue(os.Stdout, func() {})
+		q := newLogQueue(os.Stdout, format, func() {})
 		return q, q.close, nil
 	}
 	l, err := openLogFile(name)
 	if err != nil {
 		return nil, nil, err
 	}
-	q := newLogQueue(l, l.close)
+	q := newLogQueue(l, format, l.close)
 	return q, q.close, nil
 }
 
@@ -58,16 +58,17 @@ type logLine struct {
 }
 
 // newLogQueue starts a goroutine that writes to out, and calls closeOut after the last line.
-func newLogQueue(out io.Writer, closeOut func()) *logQueue {
+func newLogQueue(out io.Writer, format logFormat, closeOut func()) *logQueue {
+	direct := newLogger(out, format, slog.LevelWarn)
 	q := &logQueue{lines: make(chan logLine, logQueueLines), ended: make(chan struct{})}
 	go func() {
 		defer close(q.ended)
 		defer closeOut()
 		for line := range q.lines {
-			reportDropped(out, line.droppedBefore)
+			reportDropped(direct, line.droppedBefore)
 			_, _ = out.Write(line.text) // there is no other place to report an error
 			if len(q.lines) == 0 {
-				reportDropped(out, q.dropped.Swap(0))
+				reportDropped(direct, q.dropped.Swap(0))
 			}
 			close(line.written)
 		}
@@ -75,9 +76,8 @@ func newLogQueue(out io.Writer, closeOut func()) *logQueue {
 	return q
 }
 
-func reportDropped(out io.Writer, lines int64) {
+func reportDropped(log *slog.Logger, lines int64) {
 	if lines > 0 {
-		log := slog.New(slog.NewTextHandler(out, nil))
 		log.Warn("the output of this log has hung", "dropped", lines)
 	}
 }

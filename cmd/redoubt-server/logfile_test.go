@@ -49,7 +49,7 @@ func TestLogThatHangs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, closeLog, err := openLog(name)
+	w, closeLog, err := openLog(name, formatPairs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +68,7 @@ func TestLogThatHangs(t *testing.T) {
 func TestLogWithoutAReader(t *testing.T) {
 	const isChild = "REDOUBT_TEST_LOGS"
 	if os.Getenv(isChild) != "" {
-		w, closeLog, _ := openLog("")
+		w, closeLog, _ := openLog("", formatPairs)
 		_, _ = io.WriteString(w, "a line")
 		closeLog()
 		return
@@ -124,7 +124,7 @@ func (l *heldLog) Write(line []byte) (int, error) {
 func TestLogCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, began := &heldLog{free: make(chan struct{})}, time.Now()
-		q := newLogQueue(out, func() {})
+		q := newLogQueue(out, formatPairs, func() {})
 		defer q.close()
 		for range 1 + logQueueLines + 7 {
 			_, _ = io.WriteString(q, "early\n")
@@ -161,7 +161,7 @@ func TestLogLosesNothingAfterAPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lines = 4 * logQueueLines
 		out := &pausedLog{}
-		q := newLogQueue(out, func() {})
+		q := newLogQueue(out, formatPairs, func() {})
 		for range lines {
 			_, _ = io.WriteString(q, "a line\n")
 			time.Sleep(time.Microsecond) // a line is made faster than it is written

@@ -27,7 +27,8 @@ import (
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
-		stderr := newLogQueue(os.Stderr, func() {}) // a supervisor can restart only what has exited
+		// The queue does not wait for ever: a supervisor can restart only what has exited.
+		stderr := newLogQueue(os.Stderr, formatPairs, func() {})
 		fmt.Fprintln(stderr, err)
 		stderr.close()
 		os.Exit(1)
@@ -52,14 +53,15 @@ func run(args []string) error {
 	} else if err != nil {
 		return fmt.Errorf("changing to the directory %q: %w", cfg.Storage.Dir, err)
 	}
-	out, closeLog, err := openLog(cfg.Process.LogFile)
+	format := logFormat(cfg.Process.LogFormat)
+	out, closeLog, err := openLog(cfg.Process.LogFile, format)
 	if err != nil {
 		return err
 	}
 	defer closeLog()
 	level := new(slog.LevelVar)
 	level.Set(levelOf(cfg.Process.LogLevel))
-	log := slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level}))
+	log := newLogger(out, format, level)
 	for _, notice := range notices {
 		level := slog.LevelWarn
 		if notice.Usual {
@@ -71,8 +73,8 @@ func run(args []string) error {
 		return err
 	}
 	err = advise(serve(cfg, log, level), cfg.Storage.Dir)
-	// main prints the error to standard error, which a reader of the log file does not see.
-	if err != nil && cfg.Process.LogFile != "" {
+	// main prints the error to standard error, which a reader of the log file or of JSON misses.
+	if err != nil && (cfg.Process.LogFile != "" || format == formatJSON) {
 		log.Error("this node has ended", "error", err)
 	}
 	return err
@@ -245,17 +247,4 @@ func readFile(name string) ([]byte, error) {
 		return io.ReadAll(os.Stdin)
 	}
 	return os.ReadFile(name)
-}
-
-// levelOf maps Redis' log levels.
-func levelOf(name string) slog.Level {
-	switch name {
-	case "debug":
-		return slog.LevelDebug
-	case "verbose":
-		return node.LevelVerbose
-	case "warning":
-		return slog.LevelWarn
-	}
-	return slog.LevelInfo
 }

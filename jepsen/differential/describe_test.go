@@ -51,6 +51,7 @@ func ownDirectives() map[string]string {
 		"cluster-config-file":      "the test gives each server its own",
 		"dir":                      "the test gives each server its own",
 		"port":                     "the test gives each server its own",
+		"log-format":               "Valkey's",
 		"acl-rescue":               "ours",
 		"cluster-allow-cross-slot": "ours",
 		"availability-zone":        "of Valkey 8.1",

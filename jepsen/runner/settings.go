@@ -276,6 +276,7 @@ func (s *Settings) nodeArgs() []string {
 	if s.System == report.Redis {
 		return append(args, "--appendonly", "yes", "--save", "", "--repl-diskless-sync-delay", "0")
 	}
+	args = append(args, "--loglevel", "verbose") // alarms.go reads Raft's lines
 	args = append(args, "--raft-snapshot-entries", strconv.Itoa(s.snapshotEntries()),
 		"--raft-trailing-entries", strconv.Itoa(s.snapshotEntries()/5))
 	return append(args, s.Extra...)

@@ -131,7 +131,7 @@ func (s storage) FreeSpace() int64 {
 // arguments are further directives for every node.
 func New(n int, w io.Writer, args ...string) *Cluster {
 	c := &Cluster{Net: memnet.New(), Pace: newPace(),
-		Log: slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelInfo}))}
+		Log: slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: node.LevelVerbose}))}
 	for i := range n {
 		c.AddHost(i, args)
 	}

@@ -12,10 +12,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// LevelVerbose is Redis' log level between debug and notice.
+const LevelVerbose = slog.LevelInfo - 2
+
 // hclogger is the library's logger over ours. The library warns of what happens in every group: an
-// election, a log that is behind. It also logs errors whenever a peer is unreachable. Both are
-// logged as information here; its other errors are warnings, since what ends a replica is delivered
-// by Failed.
+// election, a log that is behind. It also logs errors whenever a peer is unreachable. Both get
+// LevelVerbose here, since the node tells of outages itself. Its other errors are warnings, since
+// what ends a replica is delivered by Failed.
 type hclogger struct {
 	log  *slog.Logger
 	name string
@@ -33,7 +36,7 @@ func slogLevel(l hclog.Level) slog.Level {
 	case hclog.Error:
 		return slog.LevelWarn
 	case hclog.Warn, hclog.Info:
-		return slog.LevelInfo
+		return LevelVerbose
 	}
 	return slog.LevelDebug
 }
@@ -106,7 +109,7 @@ func (h *hclogger) GetLevel() hclog.Level {
 }
 
 func (h *hclogger) StandardLogger(*hclog.StandardLoggerOptions) *log.Logger {
-	return slog.NewLogLogger(h.log.Handler(), slog.LevelInfo)
+	return slog.NewLogLogger(h.log.Handler(), LevelVerbose)
 }
 
 func (h *hclogger) StandardWriter(o *hclog.StandardLoggerOptions) io.Writer {

@@ -13,7 +13,7 @@ import (
 
 func TestHclog(t *testing.T) {
 	var out bytes.Buffer
-	base := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelInfo}))
+	base := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: LevelVerbose}))
 	var l hclog.Logger = newHclog(base)
 	l = l.With("group", "g").Named("x")
 	l.Error("lost", "peer", "b", "took", hclog.Fmt("%d ms", 7))
@@ -23,11 +23,11 @@ func TestHclog(t *testing.T) {
 	l.Warn("behind")
 	l.Debug("not shown")
 	l.Trace("not shown")
-	const want = `level=INFO msg="raft: lost" group=g peer=b took="7 ms"
-level=INFO msg="raft: not there" group=g error="log not found"
-level=INFO msg="raft: no snapshot" group=g error="nothing new to snapshot"
+	const want = `level=DEBUG+2 msg="raft: lost" group=g peer=b took="7 ms"
+level=DEBUG+2 msg="raft: not there" group=g error="log not found"
+level=DEBUG+2 msg="raft: no snapshot" group=g error="nothing new to snapshot"
 level=WARN msg="raft: broken" group=g error="unexpected EOF"
-level=INFO msg="raft: behind" group=g
+level=DEBUG+2 msg="raft: behind" group=g
 `
 	if s := regexp.MustCompile(`time=\S+ `).ReplaceAllString(out.String(), ""); s != want {
 		t.Error(s)

@@ -39,6 +39,7 @@ import (
 	"github.com/redoubtdb/redoubt/shardgroup/backup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/forward"
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -131,7 +132,7 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 }
 
 // LevelVerbose is Redis' log level between debug and notice.
-const LevelVerbose = slog.LevelInfo - 2
+const LevelVerbose = replica.LevelVerbose
 
 // scriptLog writes what scripts log.
 func scriptLog(log *slog.Logger) func(level int, text string) {

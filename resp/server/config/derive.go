@@ -47,7 +47,7 @@ func (c *Config) tls() TLS {
 
 func (c *Config) process() Process {
 	return Process{
-		LogLevel: c.str("loglevel"), LogFile: c.str("logfile"),
+		LogLevel: c.str("loglevel"), LogFormat: c.str("log-format"), LogFile: c.str("logfile"),
 		PidFile: c.str("pidfile"), Supervised: c.str("supervised"),
 		ShutdownTimeout: c.span("shutdown-timeout", time.Second),
 		OnSigint:        c.words("shutdown-on-sigint"), OnSigterm: c.words("shutdown-on-sigterm"),

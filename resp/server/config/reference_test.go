@@ -21,6 +21,8 @@ var meanings = map[string]string{
 	"availability-zone": "places witnesses and voters; clients see it in `HELLO` and `CLUSTER SHARDS`",
 	"bind":              "addresses for clients and for the bus; `*` is all of IPv4 and IPv6",
 
+	"log-format": "`json` writes one object on each line; the others write `key=value` pairs",
+
 	"cluster-allow-cross-slot":      "allows keys in several slots of one master; see below",
 	"cluster-allow-reads-when-down": "serves reads while some slot has no owner",
 	"cluster-announce-client-ipv4": "the address that clients outside are told if they come over " +

@@ -54,6 +54,7 @@ type TLS struct {
 // Process is the log and the way the process ends.
 type Process struct {
 	LogLevel, LogFile, PidFile string
+	LogFormat                  string
 	Supervised                 string
 	ShutdownTimeout            time.Duration
 	OnSigint, OnSigterm        []string

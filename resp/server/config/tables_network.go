@@ -83,6 +83,7 @@ func processDirectives() []directive {
 			"has no effect: systemd is told whenever it asks (Type=notify)").unless("no"),
 		text("pidfile", "").with(immutable),
 		enum("loglevel", "notice", "debug", "verbose", "notice", "warning"),
+		enum("log-format", "logfmt", "legacy", "logfmt", "json").with(immutable),
 		text("logfile", "").with(immutable),
 		boolean("syslog-enabled", "no").with(immutable).
 			says("has no effect: the log goes to logfile or standard output").unless("no"),
