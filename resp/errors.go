@@ -109,7 +109,7 @@ const (
 	ErrClusterDown        = "CLUSTERDOWN The cluster is down"
 	ErrClusterDownReads   = "CLUSTERDOWN The cluster is down and only accepts read commands"
 	ErrSlotNotServed      = "CLUSTERDOWN Hash slot not served"
-	ErrLoading            = "LOADING This master has yet to apply its log"
+	ErrLoading            = "LOADING Redis is loading the dataset in memory"
 	ErrEntryLooked        = "TRYAGAIN The writes before this one have looked at too many elements."
 	ErrServedLooked       = "TRYAGAIN The clients before this one have looked at too many elements."
 	ErrMovedF             = "MOVED %d %s:%d" // slot, host, port

@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/persistence"
@@ -40,6 +41,7 @@ type member struct {
 	restores  atomic.Uint64 // how many snapshots were loaded
 	changed   atomic.Uint64 // see Group.LastChange
 	growth    logGrowth
+	loading   loading
 
 	savedKeyBytes atomic.Uint64      // keyBytesOf the state that was last written or loaded
 	makeSpace     func(bytes uint64) // diskSpace.makeSpaceToCompact
@@ -193,6 +195,8 @@ func (m *member) Snapshot() (replica.Snapshot, error) {
 // Restore replaces the state by a snapshot. There may not be memory for two states, so the old one
 // is dropped first. Reads are refused until the new state is loaded. An error ends this member.
 func (m *member) Restore(r io.Reader) error {
+	m.loading.restoring.Store(new(time.Now()))
+	defer m.loading.restoring.Store(nil)
 	m.drop()
 	machine, err := fsm.Load(r, m.options)
 	if err == nil {

@@ -153,6 +153,7 @@ func Open(d Deps, o Options) (*Group, error) {
 		g.wg.Go(g.witness.watchLog)
 	} else {
 		g.member.replica.Store(g.replica)
+		g.noteReplay()
 		g.wg.Go((&holdWatcher{&g.base, g.copies, g.transfers}).watchHold)
 		g.wg.Go(g.watchCatchingUp)
 		g.wg.Go(g.watchLag)

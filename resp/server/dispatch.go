@@ -151,6 +151,7 @@ func checks() []check {
 		{"outside MULTI", passNoMulti}, // SAVE and the like
 		{"keys", passKeys},             // finds keys and their slot; EXEC: those of the queue
 		{"permitted", passPermitted},   // what the client's user may do
+		{"loading", passLoading},       // LOADING, or MOVED
 		{"arguments", passArguments},   // parses them
 		{"writes", passWrites},         // finds out whether a script writes
 		{"route", passRoute},           // MOVED, CROSSSLOT, CLUSTERDOWN

@@ -159,8 +159,8 @@ func TestCheckOrder(t *testing.T) {
 		})
 	}
 	want := []string{"known", "protected", "authenticated", "length", "outside MULTI", "keys",
-		"permitted", "arguments", "writes", "route", "level", "keyless", "memory", "listening",
-		"script", "pause", "reserved"}
+		"permitted", "loading", "arguments", "writes", "route", "level", "keyless", "memory",
+		"listening", "script", "pause", "reserved"}
 	for i, g := range checks() {
 		if g.name != want[i] {
 			t.Errorf("check %d is %q, want %q", i, g.name, want[i])

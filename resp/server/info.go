@@ -50,6 +50,7 @@ func (s *Server) infoData(c *Conn) *info.Data {
 		Persistence: s.inspect.Persistence(), Role: c.role, Groups: s.inspect.Groups,
 		MetaLeader: s.topology.MetaLeader(), Standalone: c.standalone, Forwarding: s.proxyStats,
 	}
+	d.Loading = s.loads(d.Standalone)
 	d.Channels.Plain, d.Channels.Patterns, d.Channels.Sharded = s.hub.Sizes()
 	s.tracked.addTo(d)
 	s.remote.tracked.addTo(d)

@@ -32,8 +32,9 @@ const (
 // refusals applies that rule to the pipelines of one connection.
 type refusals struct {
 	c        *Conn
-	commands int // of the pipeline so far
-	preludes int // those of them that only prepare a later one: MULTI, queued commands, ASKING
+	commands int  // of the pipeline so far
+	preludes int  // those of them that only prepare a later one: MULTI, queued commands, ASKING
+	loading  bool // one of them got LOADING, the only refusal of a standalone port
 
 	timer     *time.Timer // notifies the connection; nil: no replies are held back
 	heldSince time.Time
@@ -53,7 +54,7 @@ func (r *refusals) count(rejected bool) {
 // review is called before the replies are sent, and reports whether they may leave now. If not, the
 // connection goes on reading, and is notified when it should ask again.
 func (r *refusals) review() (send bool) {
-	if r.c.out.Errors() > 0 && !r.c.standalone && !r.settle() {
+	if r.c.out.Errors() > 0 && (!r.c.standalone || r.loading) && !r.settle() {
 		return false
 	}
 	if r.timer != nil {
@@ -61,7 +62,7 @@ func (r *refusals) review() (send bool) {
 		r.timer = nil
 	}
 	if !r.continues() {
-		r.commands, r.preludes = 0, 0
+		r.commands, r.preludes, r.loading = 0, 0, false
 	}
 	return true
 }

@@ -83,6 +83,8 @@ type Deps struct {
 
 	// CutOff reports whether this node has long heard nothing of the metadata group; nil: never.
 	CutOff func() bool
+
+	Loading func() Loading // nil: always Loaded
 }
 
 // Dialer connects to host:port.
@@ -153,6 +155,7 @@ type Server struct {
 	databases  func() int             // how many there are
 	crossSlots func() bool            // see Deps
 	time       func(wall int64) int64 // see Deps
+	loading    func() Loading         // see Deps
 
 	// See isDue.
 	strangers atomic.Int64 // when an unauthenticated client was last logged
@@ -173,7 +176,7 @@ func New(d Deps) (*Server, error) {
 	s := &Server{
 		cfg: d.Config, topology: d.Topology, shard: d.Shard, admin: d.Admin, inspect: d.Inspect,
 		log: d.Log, databases: d.Databases, crossSlots: d.CrossSlots, peers: d.Peers,
-		time: d.Time, proxy: d.Proxy, proxyStats: d.ProxyStats,
+		time: d.Time, loading: d.Loading, proxy: d.Proxy, proxyStats: d.ProxyStats,
 		events: d.Events, dialer: d.Dial, checks: checks(), stats: &Stats{}, started: time.Now(),
 		ended: make(chan struct{}), handshakes: processors.HalfLong(),
 		syncs: make(permits, maxSyncs), migrations: make(permits, 1), rewriting: make(permits, 1),
@@ -182,6 +185,9 @@ func New(d Deps) (*Server, error) {
 	s.standaloneChecks = standaloneChecks()
 	if s.dialer == nil {
 		s.dialer = dialTCP
+	}
+	if s.loading == nil {
+		s.loading = func() Loading { return Loaded }
 	}
 	s.scripts = s.newScripts(d.Scripts)
 	slotCost := func(slot uint16) cluster.SlotCost {

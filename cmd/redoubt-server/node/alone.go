@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/redoubtdb/redoubt/metaraft/membership"
 	"github.com/redoubtdb/redoubt/metaraft/process"
@@ -58,14 +57,4 @@ func unassigned(m *slotmap.Map) []slotmap.Range {
 		}
 	}
 	return slotmap.RangesOf(free)
-}
-
-// serveAlone opens the client ports of a node with cluster-enabled no, once it can serve all keys.
-func (n *Node) serveAlone() error {
-	if err := n.takeAllSlots(); err != nil {
-		return fmt.Errorf("taking all slots: %w", err)
-	}
-	ready := make(chan struct{})
-	close(ready)
-	return n.openClientPorts(ready)
 }

@@ -64,6 +64,7 @@ type Node struct {
 	proxy      *forward.Proxy
 	server     *server.Server
 	frontend   atomic.Pointer[server.Server] // server, once it knows the users
+	started    atomic.Bool                   // see Loading
 }
 
 // Start makes a node of its parts and brings it up. Errors of what the operator
@@ -97,36 +98,13 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 		n.shutdown()
 		return nil, err
 	}
-	// The groups' logs are opened before a client can connect.
-	n.addresses.TellPeersWhile(func() { n.agent.Reconcile() })
-	if err := n.Err(); err != nil {
-		n.shutdown()
-		return nil, err
-	}
-	if greeted { // a start that has failed before this, as on damaged files, is not counted
-		n.addresses.SaveStamps(true)
-	}
-	n.Goroutines.Go(func() { n.addresses.StampLoop(greeted, n.agent.Progress) })
 	if err := n.startFrontend(table, specs, engine); err != nil {
 		n.shutdown()
 		return nil, err
 	}
-	cfg.Subscribe(n.agent.ConfigChanged)
-	n.Goroutines.Go(n.agent.ReconcileLoop)
-	n.Goroutines.Go(func() { n.admin.recovery.Run(n.Ctx) })
-	n.Goroutines.Go(n.agent.SaveMapLoop)
-	n.Goroutines.Go(n.membership.NewerMapLoop)
-	n.Goroutines.Go(n.addresses.DisplacedLoop)
-	n.Goroutines.Go(n.addresses.MarkedMastersLoop)
-	n.Goroutines.Go(n.agent.OwnMarkLoop)
-	n.Goroutines.Go(n.saves.pointsLoop)
-	n.Goroutines.Go(n.monitor.watchLoop)
-	n.membership.Resume()
-	if cfg.Load().Standalone.Alone {
-		if err := n.serveAlone(); err != nil {
-			n.shutdown()
-			return nil, err
-		}
+	if err := n.load(func() error { return n.startGroups(greeted) }); err != nil {
+		n.shutdown()
+		return nil, err
 	}
 	return n, nil
 }
@@ -234,6 +212,35 @@ func (n *Node) startCluster() (greeted bool, err error) {
 	return greeted, n.agent.StartMeta()
 }
 
+// startGroups opens the groups' stores, and starts the node's loops.
+func (n *Node) startGroups(greeted bool) error {
+	n.addresses.TellPeersWhile(func() { n.agent.Reconcile() })
+	if err := n.Err(); err != nil {
+		return err
+	}
+	if greeted { // a start that has failed before this, as on damaged files, is not counted
+		n.addresses.SaveStamps(true)
+	}
+	n.Goroutines.Go(func() { n.addresses.StampLoop(greeted, n.agent.Progress) })
+	n.Config.Subscribe(n.agent.ConfigChanged)
+	n.Goroutines.Go(n.agent.ReconcileLoop)
+	n.Goroutines.Go(func() { n.admin.recovery.Run(n.Ctx) })
+	n.Goroutines.Go(n.agent.SaveMapLoop)
+	n.Goroutines.Go(n.membership.NewerMapLoop)
+	n.Goroutines.Go(n.addresses.DisplacedLoop)
+	n.Goroutines.Go(n.addresses.MarkedMastersLoop)
+	n.Goroutines.Go(n.agent.OwnMarkLoop)
+	n.Goroutines.Go(n.saves.pointsLoop)
+	n.Goroutines.Go(n.monitor.watchLoop)
+	n.membership.Resume()
+	if n.Config.Load().Standalone.Alone {
+		if err := n.takeAllSlots(); err != nil {
+			return fmt.Errorf("taking all slots: %w", err)
+		}
+	}
+	return nil
+}
+
 // stopAsLost ends a node that a recovery has named lost.
 func (n *Node) stopAsLost(note identity.Note) {
 	if n.Err() != nil {
@@ -256,7 +263,7 @@ type administration struct {
 
 var _ server.Admin = administration{}
 
-// startFrontend opens the client port last, when everything that it needs is running.
+// startFrontend makes the frontend. Its ports are opened by load (loading.go).
 func (n *Node) startFrontend(
 	table *command.Table, specs []*command.Spec, engine *lua.Engine,
 ) error {
@@ -272,29 +279,16 @@ func (n *Node) startFrontend(
 		Databases: n.agent.Databases, CrossSlots: n.agent.CrossSlots, Dial: n.Deps.Bus.Dial,
 		Time:      n.shard.trustedTime,
 		CutOff:    n.isCutOff,
+		Loading:   n.Loading,
 		KeptUsers: func() []*slotmap.User { return n.identity.Record().Kept.Users },
 	})
 	if err != nil {
 		return fmt.Errorf("starting the frontend: %w", err)
 	}
 	n.server = s
-	mapKnown := make(chan struct{})
-	learnMap := func() {
-		n.membership.FetchMapAtStart()
-		n.frontend.Store(s)
-		close(mapKnown)
-	}
-	if len(n.topology.Map().Nodes()) < 2 {
-		learnMap() // there is no peer to wait for
-	} else {
-		n.Goroutines.Go(learnMap)
-	}
 	n.peers.handle(s)
 	n.Goroutines.Go(n.slotsLoop)
-	if n.Config.Load().Standalone.Alone {
-		return nil // see serveAlone
-	}
-	return n.openClientPorts(mapKnown)
+	return nil
 }
 
 // slotsLoop lets the frontend look at each newer map: clients may listen to channels of slots that

@@ -116,7 +116,7 @@ func (n *Node) openClientPort(
 ) error {
 	accept := func(l net.Listener) {
 		<-ready
-		if n.Err() != nil { // it may just have learned that it was replaced
+		if n.Err() != nil || n.Ctx.Err() != nil { // it may just have learned that it was replaced
 			_ = l.Close()
 			return
 		}

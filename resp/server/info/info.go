@@ -36,6 +36,7 @@ type Data struct {
 	Started time.Time
 
 	Standalone bool // the client came to the standalone port
+	Loading    bool // it gets LOADING
 
 	Clients  int
 	Channels Channels

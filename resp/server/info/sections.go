@@ -92,7 +92,7 @@ func writeClients(d *Data, b *text) {
 
 func writePersistence(d *Data, b *text) {
 	p := d.Persistence
-	b.put("loading", 0)
+	b.flag("loading", d.Loading)
 	b.put("async_loading", 0)
 	b.put("current_cow_peak", 0)
 	b.put("current_cow_size", 0)
