@@ -19,6 +19,7 @@ import (
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/backup"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/load"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/local"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/operate"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/recovery"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/watch"
@@ -34,12 +35,7 @@ func commands() []*cli.Command {
 			watch.Status(),
 			watch.Wait(),
 		),
-		category("Change a cluster",
-			unmoved("add", "add a master with its replicas"),
-			unmoved("remove", "take a node out"),
-			unmoved("drain", "move a master's slots away"),
-			unmoved("rebalance", "spread the slots over all masters"),
-		),
+		category("Change a cluster", operate.Commands()...),
 		category("Copy data",
 			backup.Command(),
 			load.RestoreCommand(),
@@ -49,7 +45,7 @@ func commands() []*cli.Command {
 			recovery.Command(),
 		),
 		category("Try it on this machine",
-			local.Up(),
+			local.Up(operate.Form),
 			local.Down(),
 		),
 	)

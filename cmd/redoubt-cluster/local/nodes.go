@@ -7,26 +7,53 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 )
 
 // What add, remove and recover do with the processes and files of the local cluster.
 
-// Grow starts n more nodes on the next ports, and returns their addresses. They have not met the
-// others yet. After an error none of them runs. The cluster has to be opened by OpenToStart.
-func (c *Cluster) Grow(ctx context.Context, n int) (addrs []string, err error) {
+// Grow starts n more nodes on the next ports, and has join take them into the cluster. Until that
+// has succeeded a file lists them, and the next Grow takes the same nodes instead of new ones. The
+// cluster has to be opened by OpenToStart.
+func (c *Cluster) Grow(ctx context.Context, n int, join func(addrs []string) error) error {
+	note := filepath.Join(c.dir, fmt.Sprint("adding-", c.base))
+	text, _ := os.ReadFile(note) // there is none, as a rule
+	ports := slices.DeleteFunc(slices.Clone(c.ports), func(port int) bool {
+		return !slices.Contains(strings.Fields(string(text)), addrOf(port))
+	})
+	if len(ports) > 0 {
+		fmt.Printf("Going on with the %s of the last add\n", portList(ports))
+		if _, err := c.startAll(ctx, ports); err != nil {
+			return err
+		}
+	} else if err := c.startNext(ctx, n, note); err != nil {
+		return err
+	} else {
+		ports = c.ports[len(c.ports)-n:]
+	}
+	if err := join(addrsOf(ports)); err != nil {
+		return err
+	}
+	return os.Remove(note)
+}
+
+// startNext starts n nodes on the next ports, and lists them in note. If one does not start, none
+// runs afterwards.
+func (c *Cluster) startNext(ctx context.Context, n int, note string) error {
 	next := slices.Max(c.ports) + 1
 	if n > lastPort-busOffset-next {
-		return nil, fmt.Errorf("there are no ports left above %d", next-1)
+		return fmt.Errorf("there are no ports left above %d", next-1)
 	}
 	var ports []int
 	for i := range n {
 		ports = append(ports, next+i)
 	}
 	if _, err := c.startAll(ctx, ports); err != nil {
-		return nil, errors.Join(err, c.stopAll(context.WithoutCancel(ctx), ports))
+		return errors.Join(err, c.stopAll(context.WithoutCancel(ctx), ports))
 	}
 	c.setPorts(append(c.ports, ports...))
-	return addrsOf(ports), errors.Join(c.savePorts(), c.saveDirectives(true))
+	return errors.Join(os.WriteFile(note, []byte(strings.Join(addrsOf(ports), " ")), 0o644),
+		c.savePorts(), c.saveDirectives(true))
 }
 
 // Discard stops a node that has left the cluster, and deletes its files except for the log.

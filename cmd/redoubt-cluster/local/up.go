@@ -8,16 +8,20 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/redoubtdb/redoubt/cmd/form"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
 )
 
+// Create makes the nodes of an access a cluster with so many masters. It gives up when it has made
+// no progress for wait.
+type Create func(ctx context.Context, a *access.Access, masters int, wait time.Duration) error
+
 // Up returns the command up.
-func Up() *cli.Command {
+func Up(create Create) *cli.Command {
 	c := New(new(access.Access))
 	return &cli.Command{
 		Name:      "up",
@@ -42,7 +46,7 @@ Examples:
 			if err := c.openForUp(cmd); err != nil {
 				return err
 			}
-			return c.up(ctx, cmd.IsSet("masters"))
+			return c.up(ctx, create, cmd.IsSet("masters"))
 		},
 	}
 }
@@ -89,7 +93,7 @@ func (c *Cluster) openForUp(cmd *cli.Command) error {
 
 // up starts the nodes that are not running, forms the cluster if necessary, and waits until it is
 // ok. sized says that the user has asked for a number of masters.
-func (c *Cluster) up(ctx context.Context, sized bool) error {
+func (c *Cluster) up(ctx context.Context, create Create, sized bool) error {
 	started, err := c.startAll(ctx, c.ports)
 	if err != nil {
 		return err
@@ -106,7 +110,7 @@ func (c *Cluster) up(ctx context.Context, sized bool) error {
 	defer cancel()
 	formed, err := c.isFormed(ctx)
 	if err == nil && !formed {
-		err = c.form(ctx)
+		err = c.form(ctx, create)
 	}
 	if err != nil {
 		return err
@@ -156,23 +160,13 @@ func (c *Cluster) isFormed(ctx context.Context) (bool, error) {
 
 // form makes the nodes a cluster. Ctrl-C has to wait for it: a later up could not finish this step,
 // nor tell that replicas are missing.
-func (c *Cluster) form(interrupt context.Context) error {
+func (c *Cluster) form(interrupt context.Context, create Create) error {
 	fmt.Printf("Forming a cluster of %s with %s each\n",
 		show.Number(c.masters, "master"), show.Number(c.Replicas, "replica"))
 	if err := c.savePorts(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(interrupt), c.Wait)
-	defer cancel()
-	p := form.Plan{
-		Nodes: len(c.ports), Masters: c.masters,
-		Call: func(i int, words ...string) (string, error) {
-			return c.call(ctx, c.ports[i], words...)
-		},
-		Address: func(i int) []string { return []string{host, strconv.Itoa(c.ports[i])} },
-		Await:   func(_ int, f func() error) error { return access.Poll(ctx, f) },
-	}
-	if err := p.Make(); err != nil {
+	if err := create(context.WithoutCancel(interrupt), c.access, c.masters, c.Wait); err != nil {
 		return fmt.Errorf("forming the cluster: %w", err)
 	}
 	if errors.Is(interrupt.Err(), context.Canceled) {
