@@ -198,7 +198,7 @@ func (f *fleet) stutter(line, done string) {
 			f.Logf("%s: through at try %d\n%s", line, tries, out)
 			break
 		}
-		if !errors.Is(err, context.Canceled) || limit > patience {
+		if !errors.Is(err, context.Canceled) || limit > patience/4 {
 			f.Fatalf("%s, try %d: %v\n%s", line, tries, err, out)
 		}
 	}

@@ -228,15 +228,16 @@ func (o *Operator) assign(ctx context.Context, id slotmap.NodeID, slots slotmap.
 	})
 }
 
-// awaitServing ends create: it waits until each of the nodes is up and sees all slots served.
+// awaitServing ends create: it waits until each of the nodes is up, and all slots are served.
 func (o *Operator) awaitServing(ctx context.Context, all []*candidate) error {
 	err := o.await(ctx, func(s *health.Survey) error {
 		for _, c := range all {
-			if n := s.Node(c.id); n == nil || n.Report == nil {
+			if n := s.Node(c.id); n == nil || !n.Up {
 				return waiting("the node at %s does not answer at its bus port", c.addr)
-			} else if n.Report.Slots.Served < slotmap.SlotCount {
-				return waiting("the node at %s does not see all slots served", c.addr)
 			}
+		}
+		if s.Slots.Served < slotmap.SlotCount {
+			return waiting("%s", s.Summary)
 		}
 		return nil
 	})
