@@ -382,6 +382,7 @@ func TestTicketsAllocateNothing(t *testing.T) {
 	r.expect(fmt.Sprintf("%s", it.peekKeys(make([][]byte, 0, 3))), "[a b a]")
 }
 
+// A receipt that decodes is the same after encoding.
 func FuzzReceipt(f *testing.F) {
 	for _, c := range []Receipt{
 		{Number: 1, Index: 300, Ran: 2, Reply: []byte("*2\r\n:1\r\n")},

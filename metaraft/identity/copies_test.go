@@ -212,6 +212,7 @@ func TestEveryByteOfStamps(t *testing.T) {
 	}
 }
 
+// What decodes encodes to the same bytes.
 func FuzzDecodeStamp(f *testing.F) {
 	f.Add(stamp{process: 1}.encode())
 	f.Add(stamp{process: 3, runs: []run{{1, 4}, {3, 5}}}.encode())

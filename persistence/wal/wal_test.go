@@ -185,6 +185,7 @@ func TestRecordBytes(t *testing.T) {
 	}
 }
 
+// An entry decodes to the same, and not without its last byte.
 func FuzzRecord(f *testing.F) {
 	f.Add(uint64(300), uint64(7), []byte("data"))
 	f.Add(uint64(1), uint64(1<<63), []byte("\x01\x00\x00\x00"+recordEnd))
