@@ -32,13 +32,16 @@ const (
 	maxEvents = 200
 )
 
-// outage is the topic of the findings that dead nodes cause. Any other finding's is its code.
+// outage is the topic of the findings that dead nodes cause.
 const outage Code = "outage"
 
+// topic names the findings of which one at a time is in the log.
 func (c Code) topic() Code {
 	switch c {
 	case SlotsDown, StaleMaster, NoMetadataLeader, NodeDown:
 		return outage
+	case DiskLow:
+		return DiskFull
 	}
 	return c
 }
@@ -101,7 +104,9 @@ func (j *Journal) record(e Event) {
 }
 
 // Note takes a node's map and its findings, the worst first. It is called about once a second.
-func (j *Journal) Note(now time.Time, m *slotmap.Map, findings []Finding, nodeTimeout time.Duration) {
+func (j *Journal) Note(
+	now time.Time, m *slotmap.Map, findings []Finding, nodeTimeout time.Duration,
+) {
 	if j.last != nil && j.last != m {
 		for _, e := range changes(j.last, m) {
 			e.Time = now
@@ -110,7 +115,8 @@ func (j *Journal) Note(now time.Time, m *slotmap.Map, findings []Finding, nodeTi
 	}
 	j.last = m
 	findings = slices.DeleteFunc(slices.Clone(findings), func(f Finding) bool {
-		return f.Level == Note || f.Code == SlotsUnassigned && m.Assigned() == 0 // a new node
+		isNew, isSingle := m.Assigned() == 0, len(m.Nodes()) == 1 // as their operators know
+		return f.Level == Note || f.Code == SlotsUnassigned && isNew || f.Code == NoSpareNode && isSingle
 	})
 	grace := graceTimeouts * nodeTimeout
 	j.notePresent(now, findings)
@@ -128,8 +134,11 @@ func (j *Journal) notePresent(now time.Time, findings []Finding) {
 		if _, known := j.since[f.Code]; !known {
 			j.since[f.Code] = now
 		}
-		if in := j.open[f.Code.topic()]; in != nil && f.Code.rank() <= in.Code.rank() {
-			in.seen = now
+		for topic, in := range j.open {
+			hidden := f.Code.topic() == outage && in.Code.isRepaired() // a dead group is not weak
+			if hidden || topic == f.Code.topic() && f.Code.rank() <= in.Code.rank() {
+				in.seen = now
+			}
 		}
 	}
 }
@@ -173,7 +182,8 @@ func (j *Journal) noteBeginnings(now time.Time, findings []Finding, grace time.D
 }
 
 func containsAll(all, some []slotmap.NodeID) bool {
-	return !slices.ContainsFunc(some, func(id slotmap.NodeID) bool { return !slices.Contains(all, id) })
+	lacks := func(id slotmap.NodeID) bool { return !slices.Contains(all, id) }
+	return !slices.ContainsFunc(some, lacks)
 }
 
 func (j *Journal) begin(now time.Time, f Finding) {

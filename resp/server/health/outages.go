@@ -213,26 +213,34 @@ func (j *judge) findWeakGroups() {
 		case j.weakSpot(g, nodeOf) != "":
 			noSpare = append(noSpare, g)
 		case machines > 1 && machine != "":
-			crowded = append(crowded, fmt.Sprintf("%s stops if machine %s fails", j.name(g), machine))
+			crowded = append(crowded, fmt.Sprintf("%s (machine %s)", j.name(g), machine))
 		case zones >= minZones && zone != "":
-			crowded = append(crowded, fmt.Sprintf("%s stops if zone %q fails", j.name(g), zone))
+			crowded = append(crowded, fmt.Sprintf("%s (zone %q)", j.name(g), zone))
 		case g.VotersUp == g.Voters:
 			continue
 		}
 		g.Verdict = Degraded
 	}
 	j.findNoSpare(noSpare)
-	switch {
-	case len(crowded) > 0 && machines == 2:
-		j.add(Finding{Code: NoSpareMachine, Text: list(crowded, "; "),
-			Next: "Add a node on a third machine", Command: j.command("add", "NEW-HOST:PORT")})
-	case len(crowded) > 0:
-		j.add(Finding{Code: NoSpareMachine, Text: list(crowded, "; "),
-			Next:    "Replace a member there by a node elsewhere",
-			Command: j.command("replace", "OLD-HOST:PORT", "NEW-HOST:PORT")})
-	case machines == 1 && len(j.s.Nodes) > 1:
+	j.findCrowded(crowded, machines)
+	if machines == 1 && len(j.s.Nodes) > 1 {
 		j.add(Finding{Code: OneMachine, Text: "All nodes are on one machine, and fail with it"})
 	}
+}
+
+func (j *judge) findCrowded(groups []string, machines int) {
+	if len(groups) == 0 {
+		return
+	}
+	f := Finding{
+		Code: NoSpareMachine, Text: "The loss of one machine or zone would stop " + list(groups, ", "),
+		Next:    "Replace a member there by a node elsewhere",
+		Command: j.command("replace", "OLD-HOST:PORT", "NEW-HOST:PORT"),
+	}
+	if machines == 2 {
+		f.Next, f.Command = "Add a node on a third machine", j.command("add", "NEW-HOST:PORT")
+	}
+	j.add(f)
 }
 
 func (j *judge) findNoSpare(groups []*Group) {

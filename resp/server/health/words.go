@@ -18,7 +18,7 @@ const maxListed = 12
 // sentences of its texts.
 func (j *judge) add(f Finding) {
 	rule := f.Code.rule()
-	f.Level, f.Text = rule.Level, strings.ToUpper(f.Text[:1])+f.Text[1:]+"."
+	f.Level, f.Text = rule.Level, f.Text+"."
 	if f.Next != "" && rule.Runbook != "" {
 		f.Next += " (docs/runbook.md#" + rule.Runbook + ")"
 	}
