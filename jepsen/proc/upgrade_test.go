@@ -2,6 +2,7 @@ package proc
 
 import (
 	"context"
+	"encoding/json"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/resp/client"
+	"github.com/redoubtdb/redoubt/resp/server/health"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -38,6 +40,7 @@ func TestUpgrade(t *testing.T) {
 	last := c.Len() - 1
 	for i := range last {
 		exchange(t, c, l, i, newer)
+		awaitSettled(t, c, i)
 	}
 	id := c.Call(last, "CLUSTER", "MYID").Value.String()
 	eventually(t, "the old node is shown", func() bool {
@@ -105,6 +108,19 @@ func exchange(t *testing.T, c *Cluster, l *Load, i int, server string) {
 		t.Fatal(err)
 	}
 	settle(t, c)
+}
+
+// awaitSettled waits until a node's survey lets a rolling restart go on. Old nodes give no report.
+func awaitSettled(t *testing.T, c *Cluster, i int) {
+	t.Helper()
+	var s health.Survey
+	if !Until(time.Minute, func() bool {
+		s = health.Survey{}
+		return json.Unmarshal([]byte(must(t, c, i, "CLUSTER", "HEALTH")), &s) == nil && s.Settled &&
+			s.Verdict == health.Healthy
+	}) {
+		t.Fatalf("node %d finds %+v, and waits for %q", i, s.Findings, s.Unsettled)
+	}
 }
 
 // tooOld starts a node with a program that does not know the cluster's level any more. It has to

@@ -47,6 +47,22 @@ func TestKeysWithPasswords(t *testing.T) {
 	}
 }
 
+func TestInUseHasTheEndOfTheCertificate(t *testing.T) {
+	var s Store
+	d := config.TLS{Port: 1, Cluster: true, AuthClients: "no", CertFile: tlsFile("node.crt"),
+		KeyFile: tlsFile("plain.key")}
+	pair, err := tls.LoadX509KeyPair(d.CertFile, d.KeyFile)
+	if err != nil || s.Load(&d) != nil {
+		t.Fatal(err, s.Load(&d))
+	}
+	if got := s.InUse(); len(got) != 1 || !got[0].Expires.Equal(pair.Leaf.NotAfter) {
+		t.Errorf("%v, want one that ends at %v", got, pair.Leaf.NotAfter)
+	}
+	if s.Use(nil, nil); len(s.InUse()) > 0 {
+		t.Errorf("without TLS: %v", s.InUse())
+	}
+}
+
 // tells reports whether an error names a problem, or there is neither.
 func tells(err error, problem string) bool {
 	if err == nil || problem == "" {

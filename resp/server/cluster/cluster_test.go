@@ -564,3 +564,15 @@ func TestErrorTexts(t *testing.T) {
 		}
 	}
 }
+
+// A node that only this one misses is disconnected, and gets no flag on which clients would act.
+func TestUnreachableNodeIsDisconnected(t *testing.T) {
+	d := newDesk(t)
+	d.populate()
+	d.inspect.unreachable = []slotmap.NodeID{nodeOther}
+	got := d.ask("CLUSTER", "NODES")
+	if !strings.Contains(got, " disconnected 8192-16383") || strings.Count(got, " connected") != 2 ||
+		strings.Contains(got, "fail") {
+		t.Errorf("CLUSTER NODES: %s", got)
+	}
+}
