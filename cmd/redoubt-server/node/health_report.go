@@ -13,6 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/metaraft/recovery"
 	"github.com/redoubtdb/redoubt/metaraft/topology"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/resp/server/health"
 	"github.com/redoubtdb/redoubt/shardgroup"
@@ -203,6 +204,8 @@ func (mo *monitor) whyNotReady(m *slotmap.Map) string {
 	n := mo.node
 	g := n.shard.Member()
 	switch {
+	case n.Loading() != server.Loaded:
+		return "it is loading its keys"
 	case n.frontend.Load() == nil:
 		return "it is starting"
 	case n.addresses.AwaitsPeer():

@@ -59,12 +59,10 @@ func logOf(t *testing.T, c *sim.Cluster, host int) (news func() []string) {
 	c.Log = all
 	alarming := regexp.MustCompile(`(?m)^.*(level=(WARN|ERROR)| code=).*$`)
 	read := len(logs.All())
-	return func() (lines []string) {
+	return func() []string {
 		text := logs.All()[read:]
 		read += len(text)
-		return slices.DeleteFunc(alarming.FindAllString(string(text), -1), func(line string) bool {
-			return strings.Contains(line, `msg="raft: `)
-		})
+		return alarming.FindAllString(string(text), -1)
 	}
 }
 
