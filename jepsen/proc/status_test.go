@@ -89,7 +89,7 @@ func (o operator) oneGroup(c *Cluster) *Cluster {
 // Each mistake has a text of its own, and ends with 2, also with JSON.
 func statusOfWrongAddress(o operator) {
 	t := o.t
-	c := nodes(t, o.server, 5) // the last three lend their ports, and one of those stays closed
+	c := nodes(t, o.server, 5) // the last three lend their ports; one stays closed
 	c.Standalone, c.Sentinel = true, true
 	ca := newAuthority(t, c.Dir)
 	ca.sign(t, "node", 2)

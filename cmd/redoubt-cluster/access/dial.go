@@ -204,11 +204,11 @@ func checkNode(c *client.Conn, addr string) error {
 		return fmt.Errorf("the node at %s: %w", addr, reply.Err)
 	case reply.Err != nil:
 		return nil
+	case mode == "sentinel":
+		return fmt.Errorf("%s is a Sentinel port: %w", addr, ErrNotANode)
 	case InfoField(info, "redoubt_version") == "":
 		return fmt.Errorf("%s is a Redis server (%q), not Redoubt: %w", addr,
 			InfoField(info, "redis_version"), ErrNotANode)
-	case mode == "sentinel":
-		return fmt.Errorf("%s is a Sentinel port: %w", addr, ErrNotANode)
 	case mode == "standalone":
 		return fmt.Errorf("%s is a standalone port: %w", addr, ErrNotANode)
 	}
