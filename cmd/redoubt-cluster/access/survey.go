@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/resp/server/health"
 )
 
@@ -16,7 +17,7 @@ import (
 //
 //  1. The named nodes are asked, and after them those that earlier surveys have listed. The next one
 //     is asked as soon as one fails, or is slow. The first answer counts.
-//  2. A node of release 0.2.0 has no survey, but lists other nodes to ask.
+//  2. A node of release 0.2.0, or one that has just started, has no survey, but lists other nodes.
 //  3. A node that is cut off sees a cluster that is down. So if the answer is that bad, the nodes
 //     that it misses are asked too, and the view with more nodes counts.
 //
@@ -46,7 +47,7 @@ type View struct {
 type answer struct {
 	addr   string
 	survey *health.Survey
-	others []string // the nodes that a node of an old release lists
+	others []string // the nodes that it lists, if it has no survey
 	err    error
 }
 
@@ -211,7 +212,12 @@ func (a *Access) ask(ctx context.Context, addr string) answer {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	got := answer{addr: addr}
-	c, err := a.DialNode(ctx, addr)
+	c, err := a.open(ctx, addr, surveyTimeout, func(c *client.Conn) error {
+		if err := a.login(c, addr); err != nil && !errors.Is(err, ErrLoading) {
+			return err
+		}
+		return checkNode(c, addr)
+	})
 	if got.err = err; err != nil {
 		return got
 	}
@@ -225,19 +231,26 @@ func (a *Access) ask(ctx context.Context, addr string) answer {
 		got.err = a.explain(ctx, addr, ctx.Err())
 	case hasCode(err, "NOPERM"):
 		got.err = fmt.Errorf("the node at %s: %v: %w", addr, err, ErrNoPermission)
+	case hasCode(err, "LOADING"):
+		got.err, got.others = fmt.Errorf("the node at %s answers, but %w", addr, ErrLoading), others(c)
 	case strings.Contains(strings.ToLower(err.Error()), "unknown subcommand"):
-		got.err = fmt.Errorf("the node at %s: %w", addr, ErrOldRelease)
-		text, _ := c.Text("CLUSTER", "NODES")
-		members, _ := ParseMembers(text)
-		for _, m := range members {
-			if !m.Myself {
-				got.others = append(got.others, m.Addr)
-			}
-		}
+		got.err, got.others = fmt.Errorf("the node at %s: %w", addr, ErrOldRelease), others(c)
 	default:
 		got.err = fmt.Errorf("the node at %s: %w", addr, err)
 	}
 	return got
+}
+
+// others returns the addresses of the other nodes that a node knows.
+func others(c *client.Conn) (addrs []string) {
+	text, _ := c.Text("CLUSTER", "NODES")
+	members, _ := ParseMembers(text)
+	for _, m := range members {
+		if !m.Myself {
+			addrs = append(addrs, m.Addr)
+		}
+	}
+	return addrs
 }
 
 func parseSurvey(addr string, text []byte) (*health.Survey, error) {

@@ -133,6 +133,14 @@ func TestNamedNodeIsOld(t *testing.T) {
 	}
 }
 
+func TestNamedNodeLoads(t *testing.T) {
+	x, y := newFake(t), newFake(t)
+	x.isOld(y) // for its list of nodes
+	x.health.Store(new(resp.ErrorValue(errors.New("LOADING the dataset"))))
+	y.sees("one", []*fake{x, y})
+	wantView(t, naming(x), y, "")
+}
+
 func TestAnswerIsNoSurvey(t *testing.T) {
 	x := newFake(t)
 	for _, text := range []string{"", "{}", "null", "[1"} {
