@@ -38,7 +38,7 @@ sed -e 's,^Description=.*,& %i,' -e 's,/redoubt\.conf,/%i.conf,' -e 's,redoubt/d
   deploy/package/redoubt.service >"$files/systemd/redoubt@.service"
 go build -trimpath -o "$work/" ./cmd/redoubt-cluster
 for shell in bash fish zsh; do "$work/redoubt-cluster" completion "$shell" >"$files/completion/$shell"; done
-"$work/redoubt-cluster" man >"$files/man/redoubt-cluster.1"
+go run -trimpath ./cmd/redoubt-cluster/manual >"$files/man/redoubt-cluster.1"
 cp deploy/package/redoubt-server.1 "$files/man"
 gzip -9n "$files"/man/*
 cp -R README.md CHANGELOG.md docs "$files/doc"
