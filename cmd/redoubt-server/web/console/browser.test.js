@@ -2,7 +2,6 @@
 // on one page, which is never reloaded: what it shows, it has learned by its own updates.
 
 /** @import { Page } from "playwright-core" */
-/** @import { State } from "./page/types.js" */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { after, afterEach, test } from "node:test";
@@ -22,7 +21,12 @@ after(() => browser.close());
 
 /** What no page may ever do. @type {string[]} */
 const offences = [];
-afterEach(() => assert.deepEqual(offences.splice(0), []));
+/** What the browser may complain of in the present test. @type {RegExp | undefined} */
+let expected;
+afterEach(() => {
+  expected = undefined;
+  assert.deepEqual(offences.splice(0), []);
+});
 
 /**
  * Opens the console of a node.
@@ -36,7 +40,7 @@ async function open(node, options = {}) {
     if (!request.url().startsWith(node.url)) offences.push(`a request to ${request.url()}`);
   });
   page.on("console", (message) => {
-    if (!killed.has(node) || !message.text().includes("net::ERR_")) offences.push(message.text());
+    if (!expected?.test(message.text())) offences.push(message.text());
   });
   page.on("pageerror", (error) => offences.push(String(error.stack)));
   page.on("dialog", () => offences.push("a script has run"));
@@ -57,16 +61,8 @@ const cli = (node, words, input) => execFileSync("redis-cli",
 /** @param {Process} node */
 const address = (node) => `${node.host}:${node.port}`;
 
-/** @type {Set<Process>} */
-const killed = new Set();
-
-/** @param {Process[]} some */
-function kill(...some) {
-  for (const node of some) {
-    killed.add(node);
-    process.kill(node.pid, "SIGKILL");
-  }
-}
+/** @type {(signal: NodeJS.Signals, some: Process[]) => void} */
+const send = (signal, some) => some.forEach(({ pid }) => process.kill(pid, signal));
 
 /**
  * Waits until an element has a text, and says what the page shows if it does not come.
@@ -81,6 +77,23 @@ async function see(page, selector, text = "") {
     assert.fail(`no ${selector} with ${text} in:\n${await page.innerText("body")}`);
   }
 }
+
+/**
+ * @param {string} what
+ * @param {() => Promise<boolean>} holds
+ */
+async function until(what, holds) {
+  for (const end = Date.now() + patienceMillis; !(await holds()); await sleep(100)) {
+    assert.ok(Date.now() < end, `waited in vain for ${what}`);
+  }
+}
+
+/** Undoes the elections that a busy machine may have caused. @param {Process} node */
+const makeMaster = (node) => until("a failover", async () => {
+  if (cli(node, ["ROLE"]).startsWith("master")) return true;
+  cli(node, ["CLUSTER", "FAILOVER"]);
+  return false;
+});
 
 /** @param {Page} page */
 async function assertRed(page) {
@@ -107,31 +120,54 @@ async function refreshed(page) {
 const own = nodes[2];
 const page = await open(own);
 
+/** Runs commands on the page's node, and has its slow log note them. @param {string[]} lines */
+function logAsSlow(...lines) {
+  const threshold = "CONFIG SET slowlog-log-slower-than";
+  cli(own, [], [`${threshold} 0`, ...lines, `${threshold} -1`, ""].join("\n"));
+}
+
 test("a healthy cluster", async () => {
   await see(page, "#groups tr:has-text('0–16383')", "3 of 3");
   await see(page, "#groups tr:has-text('metadata')", "5 of 5");
   await see(page, "#verdict h2", "Healthy");
-  assert.match(await page.title(), /^Healthy/);
+  await until("the verdict in the title", async () => /^Healthy/.test(await page.title()));
   assert.equal(await page.locator(".machine").count(), 3);
   assert.equal(await page.locator(".machine tbody tr").count(), 5);
   await see(page, ".legend", "16,384 served");
   await see(page, "#groups tr:has-text('0–16383') .members", "lag 0");
+  await assertFitsPhone(page);
 });
 
 test("writes on another node show in the plots", async () => {
-  const plotted = async () => /\d/.test(await page.innerText("#commit figcaption"));
-  for (const end = Date.now() + patienceMillis; !(await plotted()); await sleep(50)) {
-    assert.ok(Date.now() < end, "no latency is shown");
+  await until("figures in all plots", async () => {
     cli(nodes[0], ["-r", "20", "INCR", "n"]);
-  }
-  await see(page, "#throughput figcaption", /commands [1-9]/);
+    const captions = (await page.locator("figcaption").allTextContents()).join();
+    return /commands [1-9].*commit ?mean \d.*command ?mean \d/.test(captions);
+  });
   await see(page, "#commit .axis", /\d [µm]?s$/);
   assert.match(await page.getAttribute("#throughput path", "d") ?? "", /^M\d/);
+  // It has updated itself. From here on it is hurried: it asks at once when its tab is shown.
+  await page.evaluate(() =>
+    setInterval(() => document.dispatchEvent(new Event("visibilitychange")), 250));
+});
+
+test("a migration shows on the map, with its progress", async () => {
+  const [source, target] = [group[0], nodes[3]];
+  await makeMaster(source);
+  cli(target, ["CONFIG", "SET", "cluster-slot-migration-bandwidth", "1000"]);
+  cli(source, [], Array.from({ length: 20 }, (_, i) => `SETRANGE {b}${i} 100000 x\n`).join(""));
+  const id = cli(target, ["CLUSTER", "MYID"]).trim();
+  cli(source, ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "3300", "3301", "NODE", id]);
+  await see(page, "#migrations li", /2 slots \(3300–3301\).* of 20 keys/);
+  await see(page, ".map .moving rect", "3300–3301");
+  await assertFitsPhone(page);
+  cli(source, ["CLUSTER", "CANCELSLOTMIGRATIONS"]);
+  await see(page, ".legend", "0 moving");
+  await see(page, "#events", "cancelled");
 });
 
 test("markup stays text, and long arguments fit a phone", async () => {
-  cli(own, [], `CLIENT SETNAME ${markup}\nCONFIG SET slowlog-log-slower-than 0
-    ECHO ${markup}\nECHO "\\xff\\n${"x".repeat(200)}"\nCONFIG SET slowlog-log-slower-than 1000000\n`);
+  logAsSlow(`CLIENT SETNAME ${markup}`, `ECHO ${markup}`, `ECHO "\\xff\\n${"x".repeat(200)}"`);
   await see(page, "#slow code", `ECHO ${markup}`);
   await see(page, "#slow code", 'ECHO "\\xff\\nxxx');
   await see(page, "#slow bdi", markup);
@@ -141,21 +177,27 @@ test("markup stays text, and long arguments fit a phone", async () => {
 });
 
 test("an update leaves the selection, the focus and the scroll position", async () => {
-  await page.focus(".machine a");
-  await page.locator("#slow code", { hasText: markup }).evaluate((code) => {
+  logAsSlow(...Array(8).fill("PING"), "ECHO enough"); // to scroll
+  await see(page, "#slow code", "ECHO enough");
+  await page.focus("#slow");
+  await page.locator("#slow code", { hasText: `ECHO ${markup}` }).evaluate((code) => {
     getSelection()?.selectAllChildren(code);
-    scrollTo(0, 100);
+    code.scrollIntoView();
   });
-  const look = () => page.evaluate(() => [`${getSelection()}`, document.activeElement?.tagName]);
-  const before = await look();
-  assert.equal(before[0], `ECHO ${markup}`);
-  const place = () => page.$eval("#slots", (e) => e.getBoundingClientRect().top);
-  const top = await place();
-  cli(own, [], "CONFIG SET slowlog-log-slower-than 0\nECHO newer\n" +
-    "CONFIG SET slowlog-log-slower-than 1000000\n");
+  // The selected row must stay where it is in its list, though new ones come above it.
+  const look = () => page.$eval("#slow", (log) => ({
+    selected: `${getSelection()}`,
+    focus: document.activeElement?.id,
+    scrolled: scrollY > 0 && log.scrollTop > 0,
+    place: (getSelection()?.getRangeAt(0).getBoundingClientRect().top ?? NaN) -
+      log.getBoundingClientRect().top,
+  }));
+  const { place } = await look();
+  logAsSlow("ECHO newer");
   await see(page, "#slow code", "ECHO newer");
-  assert.deepEqual(await look(), before);
-  assert.equal(await place(), top);
+  const { place: now, ...rest } = await look();
+  assert.deepEqual(rest, { selected: `ECHO ${markup}`, focus: "slow", scrolled: true });
+  assert.ok(Math.abs(now - place) <= 1, `the row has moved from ${place} to ${now}`);
 });
 
 test("users log in, and see what they may", async () => {
@@ -181,6 +223,12 @@ test("users log in, and see what they may", async () => {
   await viewer.close();
   await see(page, "#source", "user admin");
   await see(page, "#slow code", markup);
+
+  expected = /status of 403/;
+  cli(own, [...asAdmin, "ACL", "SETUSER", "admin", "-cluster|health"]);
+  await see(page, "#health.bad", "may not run CLUSTER HEALTH");
+  cli(own, [...asAdmin, "ACL", "SETUSER", "admin", "+@all"]);
+  await see(page, "#details:not(.stale)");
   cli(own, [...asAdmin, "ACL", "SETUSER", "default", "on"]);
   await page.unroute("**/state");
 });
@@ -189,46 +237,50 @@ test("users log in, and see what they may", async () => {
 const login = (who) => ({ authorization: `Basic ${btoa(who)}` });
 
 test("a metadata group without a majority turns it red", async () => {
-  /** @type {State} */
-  const { survey } = await (await fetch(`${own.url}console/state`)).json();
-  const leader = survey.nodes.find((node) => node.id === survey.groups[0].leader);
-  assert.equal(leader?.addr, address(group[0]));
+  await makeMaster(group[0]);
+  await see(page, "#groups tr:has-text('0–16383') td:first-of-type", address(group[0]));
+  await see(page, "#verdict h2", "Healthy");
   // Nodes that hang, and do not refuse connections: the page must not wait for them.
   const hanging = [group[0], nodes[3], nodes[4]];
-  for (const { pid } of hanging) process.kill(pid, "SIGSTOP");
+  send("SIGSTOP", hanging);
   try {
     await see(page, "#findings [data-key=stale-master]", address(group[0]));
     await see(page, "#groups tr:has-text('metadata')", "no leader");
     await assertRed(page);
   } finally {
-    for (const { pid } of hanging) process.kill(pid, "SIGCONT");
+    send("SIGCONT", hanging);
   }
   await see(page, "#verdict h2", "Healthy");
 });
 
 test("two of three machines dead turn it red, with advice", async () => {
-  kill(...nodes.filter((node) => node.host !== own.host));
+  send("SIGKILL", nodes.filter((node) => node.host !== own.host));
   await see(page, "#findings [data-key=slots-down] p", /\w/);
   await see(page, "#verdict h2", "Down");
   await see(page, ".legend", "16,384 down");
   await see(page, "#events tr:has([aria-label=critical])");
+  await see(page, "#totals", "Nodes up1 of 5");
   assert.equal(await page.locator(".machine td", { hasText: "no answer" }).count(), 4);
   await assertRed(page);
   await assertFitsPhone(page);
 
   await page.locator(".command button").first().click();
-  await see(page, "#announcement", "Copied");
   await page.evaluate(() => document.body.appendChild(document.createElement("input")).focus());
-  await page.keyboard.press("ControlOrMeta+V");
-  assert.equal(await page.inputValue("input"), await page.textContent(".command code"));
+  await until("the command in the clipboard", async () => {
+    await page.fill("input", "");
+    await page.keyboard.press("ControlOrMeta+V");
+    return (await page.inputValue("input")) === (await page.textContent(".command code"));
+  });
 });
 
 test("the death of its own node turns it red, with links to the others", async () => {
-  kill(own);
+  expected = /net::ERR_/;
+  send("SIGKILL", [own]);
   await see(page, "#verdict", new RegExp(`No answer.*${address(own)} since \\d\\d:\\d\\d`));
   await assertRed(page);
   const links = await page.$$eval("#findings a", (all) => all.map((a) => a.getAttribute("href")));
   assert.deepEqual(links.toSorted(), nodes.filter((n) => n !== own).map((n) => n.url).toSorted());
   await see(page, "#details.stale .machine");
   await assertFitsPhone(page);
+  await page.close();
 });

@@ -48,7 +48,7 @@ func TestInChromium(t *testing.T) {
 	out, err := browser.CombinedOutput()
 	t.Logf("%s", out)
 	if err != nil {
-		t.Fatalf("%v; the log of node 2 ends:\n%s", err, c.LogTail(2))
+		t.Fatal(err)
 	}
 }
 

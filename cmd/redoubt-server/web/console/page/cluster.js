@@ -97,6 +97,7 @@ export function showGroups(survey) {
 function groupRow(survey, group) {
   const { tone, word } = verdicts[group.verdict];
   const leader = group.members.find((member) => member.node === group.leader);
+  const slots = ranges(group.slots ?? []) || "no slots";
   const votes = `${group.voters_up} of ${group.voters}`;
   // All nodes are members of the metadata group. Those that only learn are counted, not listed.
   const learners = group.id ? [] : group.members.filter((m) => !m.voter);
@@ -106,7 +107,7 @@ function groupRow(survey, group) {
       html("div", { class: "nowrap" }, sign(tone, word), " ",
         group.id ? groupName(survey, group.id) : "metadata"),
       group.id && html("small", { title: plural(group.slot_count, "slot") },
-        ranges(group.slots ?? []) || "no slots")),
+        slots.split(" ").flatMap((word) => [html("span", {}, word), " "]))),
     html("td", {},
       html("div", {}, leader ? name(leader) : stated("bad", "no leader")),
       html("small", {}, `term ${count(group.term)}`)),

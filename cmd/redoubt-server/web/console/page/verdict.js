@@ -34,7 +34,8 @@ export function showVerdict(survey) {
 export function showSilence(since, reason, last) {
   const self = last?.nodes.find((node) => node.id === last.observer);
   // The likeliest to answer come first: nodes that were up, and are on other machines.
-  const rank = (/** @type {Node} */ node) => (node.up ? +(node.machine === self?.machine) : 2);
+  /** @type {(node: Node) => number} */
+  const rank = (node) => (node.up ? Number(node.machine === self?.machine) : 2);
   const links = (last?.nodes ?? []).filter((node) => node !== self)
     .toSorted((a, b) => rank(a) - rank(b))
     .flatMap(({ id, addr }) => consoleLink(consoles.get(id), addr, addr) ?? []).slice(0, maxLinks);
