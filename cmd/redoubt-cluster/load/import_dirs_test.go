@@ -18,7 +18,7 @@ import (
 )
 
 func TestImportDirectories(t *testing.T) {
-	server := server(t)
+	server := program(t)
 	for _, name := range []string{
 		"format1/cluster", "format1/lone", "format2/fresh", "format2/lone", "format2/clean",
 		"format2/killed", "format2/bolt", "format2/migrating", "format2/takeover", "format2/rebuild",
@@ -135,7 +135,7 @@ func TestImportDirectories(t *testing.T) {
 // A replica is forgotten while it is down, and its master is lost. It returns and begins anew, and
 // the import gives it back the keys that it has set aside, while it runs.
 func TestImportSetAside(t *testing.T) {
-	server := server(t)
+	server := program(t)
 	c, err := proc.New(server, t.TempDir(), 3, "--cluster-node-timeout", "1000")
 	if err != nil {
 		t.Fatal(err)

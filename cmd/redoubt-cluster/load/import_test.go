@@ -403,7 +403,7 @@ func TestImportReportsEvictedKeys(t *testing.T) {
 
 // A hash whose fields expire is built from parts: with too little memory for it, then with enough.
 func TestLargeHashWithTimes(t *testing.T) {
-	addr := loneNode(t, server(t)).Addr(0)
+	addr := loneNode(t, program(t)).Addr(0)
 	const fields, fieldBytes = 200, 100_000 // more than maxmemory and the parts in flight together
 	expires := time.Now().Add(time.Hour).UnixMilli()
 	file := writeVersion(t, rdb.VersionValkey, func(w *rdb.Writer) {

@@ -22,8 +22,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// server returns the path of redoubt-server.
-func server(t *testing.T) string {
+// program returns the path of redoubt-server.
+func program(t *testing.T) string {
 	t.Helper()
 	path, err := buildServer()
 	if err != nil {

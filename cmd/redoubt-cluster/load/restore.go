@@ -153,14 +153,14 @@ func (r *restore) check(ctx context.Context) error {
 	if err := r.checkShared(ctx); err != nil {
 		return err
 	}
+	found, err := r.beginCheck(ctx)
+	if err != nil {
+		return err
+	}
 	if r.only == nil && r.backup.Databases > 1 { // the first pass would name the first that is missing
 		if err := r.target.hasDatabase(ctx, r.backup.Databases-1); err != nil {
 			return err
 		}
-	}
-	found, err := r.beginCheck(ctx)
-	if err != nil {
-		return err
 	}
 	r.hadKeys = !found.empty
 	var keys int64

@@ -9,6 +9,10 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/manifest"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
+	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/fsm/lua"
+	"github.com/redoubtdb/redoubt/resp/server"
+	"github.com/redoubtdb/redoubt/resp/server/acl"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -48,12 +52,18 @@ func (j *job) planUsers(ctx context.Context, users []*slotmap.User) (*userPlan, 
 
 // decideUsers is planUsers for the rules of the present users, by their names.
 func (j *job) decideUsers(users []*slotmap.User, present map[string]string) (*userPlan, error) {
+	commands, err := aclCommands()
+	if err != nil {
+		return nil, err
+	}
 	p := &userPlan{}
 	var busy []string
 	for _, u := range users {
 		has, exists := present[u.Name]
+		// Stored rules are as they were given, and ACL LIST spells them anew.
+		listed, _ := manifest.ParseUser(acl.Parse(commands, u.Name, u.Rules).String())
 		switch {
-		case slices.Equal(rulesOf(has), rulesOf(u.Rules)):
+		case slices.Equal(rulesOf(has), rulesOf(listed.Rules)):
 			p.same++
 		case u.Name == slotmap.DefaultUser && narrows(has, u.Rules):
 			p.load = append(p.load, u)
@@ -79,6 +89,20 @@ func (j *job) decideUsers(users []*slotmap.User, present map[string]string) (*us
 		p.load = slices.Concat(p.load[:i], p.load[i+1:], p.load[i:i+1])
 	}
 	return p, nil
+}
+
+// aclCommands returns the commands that the rules of users may name, as a node has them.
+func aclCommands() (*acl.Commands, error) {
+	data := append(command.Specs(), lua.Specs(nil)...) // no script runs here
+	fronts, err := server.FrontSpecs(data)
+	if err != nil {
+		return nil, err
+	}
+	table, err := command.NewTable(data, fronts)
+	if err != nil {
+		return nil, err
+	}
+	return acl.NewCommands(table), nil
 }
 
 // rulesOf returns a user's rules without the flag sanitize-payload, which has no effect. Only the
