@@ -10,9 +10,9 @@
 // The manifest is written last, so a backup that has one is whole. It holds a checksum of itself:
 // the SHA-256 of the file with zeros in place of that checksum's digits.
 //
-// Users keep backups for years: every later release must open every earlier format, and
-// testdata has a backup of each. A reader ignores fields that it does not know, so a change that an
-// older reader must not overlook needs a new Format.
+// Users keep backups for years: every later release must open every earlier format, and the
+// testdata of package load have a backup of each. A reader ignores fields that it does not know, so
+// a change that an older reader must not overlook needs a new Format.
 package manifest
 
 import (
