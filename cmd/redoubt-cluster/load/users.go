@@ -113,8 +113,8 @@ func rulesOf(text string) []string {
 	})
 }
 
-// narrows reports whether a user with the rules has can get the rules old without letting in anybody
-// new, and without losing a password.
+// narrows reports whether a user's old rules can replace those that it has, without letting
+// anybody new in, and without changing a password.
 func narrows(has, old string) bool {
 	passwords, rest := splitPasswords(has)
 	oldPasswords, _ := splitPasswords(old)
