@@ -249,7 +249,7 @@ func growAndShrink(t *testing.T, server string) {
 	contains(t, "rebalance", run("rebalance", "-weights", third+"=0"), "where they belong")
 	contains(t, "rebalance", run("rebalance"), "Moving 4096 slots", "Moved 4096 slots")
 	contains(t, "remove", run("remove", third),
-		"Moving 4096 slots", "Removing the node on port "+third)
+		"Moving 4096 slots", "Removed the node at 127.0.0.1:"+third)
 	keys("after remove")
 	if !free(row.numbers[2]) {
 		t.Error("the node that was removed still runs")

@@ -290,7 +290,7 @@ func TestLifeOfACluster(t *testing.T) {
 			t.Errorf("a group has %d slots", g.SlotCount)
 		}
 	}
-	master := members(s, f.survey("50").Node(f.survey("50").Observer).Group)[0]
+	master := members(s, s.Node(s.Observer).Group)[0]
 	f.stutter("remove --addr @10 "+master.Addr, "out of the cluster already")
 	f.healthy("10", 2, 2, 2)
 	check("40")
@@ -310,9 +310,25 @@ func (f *fleet) mastersAreSpread(s *health.Survey) {
 func TestOneMasterWithTwoReplicas(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "10 20")
-	f.launch("30") // create waits for it
 	port := strconv.Itoa(f.ports.Port(0))
-	f.run("create --addr localhost:"+port+" @20 @30", "1 master and 2 replicas", "is healthy")
+	late, err := net.Listen("tcp", f.addr("30")) // the node starts when create has missed it
+	if err != nil {
+		t.Fatal(err)
+	}
+	created := make(chan error, 1)
+	go func() {
+		_, err := f.try(t.Context(), "create --addr localhost:"+port+" @20 @30")
+		late.Close()
+		created <- err
+	}()
+	if nc, err := late.Accept(); err == nil {
+		late.Close()
+		nc.Close()
+	}
+	f.start("30")
+	if err := <-created; err != nil {
+		t.Fatal(err)
+	}
 	f.healthy("30", 3)
 	check := f.write("10 20 30")
 	f.refuse("create @10 @20 @30 --replicas 0", "with 1 master and not 3")
@@ -332,6 +348,7 @@ func TestOneMasterWithTwoReplicas(t *testing.T) {
 	if s := f.healthy("40", 3); s.Groups[0].Leader != s.Observer {
 		t.Error("the master's replacement is not the master")
 	}
+	f.run("replace --addr "+master+" "+master+" @40", "nothing to do")
 	f.run("remove --addr "+master+" "+master, "out of the cluster already")
 	f.stutter("add --addr @40 --replica-of @40 "+master, "already")
 	f.stutter("remove --addr @20 --alone @40", "out of the cluster already")
@@ -413,4 +430,19 @@ func TestMovesThatDoNotEnd(t *testing.T) {
 	if got := f.call(f.addr("10"), "STRLEN a"); got != "3000001" {
 		t.Errorf("the key has %s bytes", got)
 	}
+}
+
+func TestRemovingDeadNodes(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "10 20 30 40 50 60")
+	f.run("create @10 @20 @30 @40 --masters 1")
+	f.run("add --addr @10 @50 @60", "Moved 8192 slots")
+	f.run("drain --addr @10 @50", "Moved 8192 slots")
+	f.kill("50 60") // a group without slots, and without a majority
+	f.run("rebalance --addr @10", "The slots are where they belong")
+	f.run("remove --addr @10 @50", "with 1 replica", "which was down")
+	f.kill("10") // the master
+	f.run("remove --addr @20 @10", "Removing the node at", "which was down")
+	f.run("remove --addr @20 @10", "out of the cluster already")
+	f.healthy("20", 3)
 }

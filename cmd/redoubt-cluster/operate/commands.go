@@ -231,10 +231,10 @@ func replaceCommand(in *invocation) *cli.Command {
 		Name:      "replace",
 		Usage:     "put new nodes in the place of a node, or of a machine",
 		ArgsUsage: "NODE|HOST HOST:PORT...",
-		Description: `Replaces a node, or all nodes of the machine HOST, whether they run or not. The new
-nodes have to run, alone and empty, and may have the old ones' addresses. An old node is forgotten
-only when the new ones have their data and votes. If a majority is lost, "recover" is needed
-instead.` + repeatHelp + nodeHelp + `
+		Description: `Replaces a node, or all nodes of the machine HOST, whether they run or not.
+The new nodes have to run, alone and empty, and may have the old ones' addresses. An old node is
+forgotten only when the new ones have their data and votes. If a majority is lost, "recover" is
+needed instead.` + repeatHelp + nodeHelp + `
 
 Examples:
   redoubt-cluster replace --addr db1:7000 db3:7000 db4:7000
@@ -258,8 +258,8 @@ func drainCommand(in *invocation) *cli.Command {
 		Name:      "drain",
 		Usage:     "move a master's slots away",
 		ArgsUsage: "NODE",
-		Description: `Moves all slots of a master to the other masters, while they are served. The master
-stays in the cluster, and gets slots again with the next rebalance.` + repeatHelp + nodeHelp + `
+		Description: `Moves all slots of a master to the other masters, while they are served. The
+master stays in the cluster, and gets slots with the next rebalance.` + repeatHelp + nodeHelp + `
 
 Example:
   redoubt-cluster drain --addr db1:7000 db4:7000`,

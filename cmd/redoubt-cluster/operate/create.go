@@ -60,19 +60,16 @@ func (o *Operator) Create(ctx context.Context, addrs []string, shape Shape) erro
 	return o.awaitServing(ctx, all)
 }
 
-// chooseContact returns the node that the others shall meet: one that is in a cluster already, or
-// else one that other machines can call.
+// chooseContact returns the node that the others shall meet: the one that knows most nodes, and of
+// those one that other machines can call.
 func chooseContact(all []*candidate) *candidate {
 	rank := func(c *candidate) int {
-		switch {
-		case !c.alone():
-			return 0
-		case !isLoopback(c.host):
-			return 1
+		if isLoopback(c.host) {
+			return 2 * len(c.survey.Nodes)
 		}
-		return 2
+		return 2*len(c.survey.Nodes) + 1
 	}
-	return slices.MinFunc(all, func(a, b *candidate) int { return rank(a) - rank(b) })
+	return slices.MaxFunc(all, func(a, b *candidate) int { return rank(a) - rank(b) })
 }
 
 func share(master, masters int) slotmap.Range {
@@ -82,7 +79,9 @@ func share(master, masters int) slotmap.Range {
 
 // planCreate returns the groups of the new cluster; nil if the cluster is complete. exact says that
 // the user has asked for count groups.
-func planCreate(contact *candidate, all []*candidate, count int, exact bool) ([][]*candidate, error) {
+func planCreate(
+	contact *candidate, all []*candidate, count int, exact bool,
+) ([][]*candidate, error) {
 	s := contact.survey
 	if err := checkJoiners(contact, all); err != nil {
 		return nil, err
@@ -177,7 +176,9 @@ func (o *Operator) sayGroup(prefix string, group []*candidate) {
 		}
 	}
 	replicas := "no replica"
-	if len(group) > 1 {
+	if len(group) == 2 {
+		replicas = "replica " + names[1]
+	} else if len(group) > 2 {
 		replicas = "replicas " + strings.Join(names[1:], ", ")
 	}
 	o.say("  %smaster %s, %s", prefix, names[0], replicas)
@@ -191,7 +192,9 @@ func (o *Operator) sayCrowding(group []place) {
 }
 
 // formGroups takes the nodes into the cluster, and returns when they are groups with all votes.
-func (o *Operator) formGroups(ctx context.Context, contact *candidate, groups [][]*candidate) error {
+func (o *Operator) formGroups(
+	ctx context.Context, contact *candidate, groups [][]*candidate,
+) error {
 	all := slices.Concat(groups...)
 	if err := o.meet(ctx, contact, all); err != nil {
 		return err
@@ -310,7 +313,8 @@ func toNewGroups(s *health.Survey, ids []slotmap.NodeID) spread {
 			weights[g.ID] = 0
 		}
 	}
-	return spread{weights: weights, useEmpty: true, needs: func(m slotMove) bool { return isNew[m.to] }}
+	needs := func(m slotMove) bool { return isNew[m.to] }
+	return spread{weights: weights, useEmpty: true, needs: needs}
 }
 
 // AddReplicas makes the nodes replicas in the group of the node that is named.

@@ -143,7 +143,8 @@ func checkJoiners(contact *candidate, all []*candidate) error {
 	for i, c := range all {
 		switch known := cluster.Node(c.id); {
 		case known != nil && known.Leaving, known == nil && c.survey.Cluster == cluster.Cluster:
-			return fmt.Errorf("the node at %s is leaving the cluster: it can join again when it is "+
+			// It may also have joined a moment ago, after the survey of the cluster.
+			return waiting("the node at %s is leaving the cluster: it can join again when it is "+
 				"out, and has noticed that", c.addr)
 		case c.isMember(cluster):
 			continue
@@ -216,14 +217,18 @@ func (o *Operator) checkAnnounced(ctx context.Context, all []*candidate) error {
 func (o *Operator) admit(
 	ctx context.Context, addrs []string,
 ) (contact *candidate, all []*candidate, err error) {
-	if all, err = o.inspectAll(ctx, addrs, min(o.Wait, startWait)); err != nil {
-		return nil, nil, err
-	}
-	if contact, err = o.inspect(ctx, o.addr(o.observer())); err != nil {
-		return nil, nil, err
-	}
-	o.survey = contact.survey
-	if err := checkJoiners(contact, all); err != nil {
+	limit := min(o.Wait, startWait)
+	err = o.repeat(ctx, limit, func() (err error) {
+		if all, err = o.inspectAll(ctx, addrs, limit); err != nil {
+			return err
+		}
+		if contact, err = o.inspect(ctx, o.addr(o.observer())); err != nil {
+			return err
+		}
+		o.survey = contact.survey
+		return checkJoiners(contact, all)
+	})
+	if err != nil {
 		return nil, nil, err
 	}
 	return contact, all, o.checkAnnounced(ctx, append([]*candidate{contact}, all...))

@@ -127,7 +127,9 @@ type pending struct {
 
 func (p pending) Error() string { return p.text }
 
-func waiting(format string, args ...any) error { return pending{text: fmt.Sprintf(format, args...)} }
+func waiting(format string, args ...any) error {
+	return pending{text: fmt.Sprintf(format, args...)}
+}
 
 // errSent is returned by a step whose command has succeeded. The next survey shows the result.
 var errSent = pending{text: "the cluster has yet to show a change that it has confirmed"}
@@ -168,8 +170,9 @@ func (o *Operator) await(ctx context.Context, step func(*health.Survey) error) e
 // repeat calls try until it returns something else than pending, and shows what it waits for. It
 // gives up when try has said nothing new for limit.
 func (o *Operator) repeat(ctx context.Context, limit time.Duration, try func() error) error {
-	o.line = show.NewProgress()
-	defer o.line.End()
+	line := show.NewProgress()
+	o.line = line
+	defer line.End()
 	seen, sent, news, began := map[string]bool{}, false, time.Now(), time.Now()
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		err := try()
@@ -189,7 +192,7 @@ func (o *Operator) repeat(ctx context.Context, limit time.Duration, try func() e
 			continue
 		}
 		if time.Since(began) > quietTime {
-			o.line.Say(p.text)
+			line.Say(p.text)
 		}
 		select {
 		case <-ctx.Done():

@@ -59,7 +59,8 @@ func TestDealSpreadsMembers(t *testing.T) {
 		count := 1 + r.IntN(len(nodes))
 		groups := deal(nodes, count)
 		dealt := slices.Sorted(slices.Values(slices.Concat(groups...)))
-		if len(groups) != count || len(dealt) != len(nodes) || len(slices.Compact(dealt)) != len(nodes) {
+		if len(groups) != count || len(dealt) != len(nodes) ||
+			len(slices.Compact(dealt)) != len(nodes) {
 			t.Fatalf("%v: groups %v", nodes, groups)
 		}
 		all, each := map[string]int{}, make([]map[string]int, count)

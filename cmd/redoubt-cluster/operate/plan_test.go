@@ -3,6 +3,7 @@ package operate
 import (
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 
@@ -43,7 +44,8 @@ func surveyOf(text string) *health.Survey {
 		}
 		s.Groups = append(s.Groups, g)
 	}
-	s.Observer, s.Metadata.Leader = s.Nodes[0].ID, s.Nodes[0].ID
+	s.Observer = s.Nodes[slices.IndexFunc(s.Nodes, func(n health.Node) bool { return n.Up })].ID
+	s.Metadata.Leader = s.Observer
 	return s
 }
 
@@ -230,6 +232,11 @@ func TestLostMajorityIsToldFromAnElection(t *testing.T) {
 		if err := checkLeaders(surveyOf(cluster)); !fits(err, want) {
 			t.Errorf("%s: %v", cluster, err)
 		}
+	}
+	// remove would take a master that has just died for one whose group is to be drained.
+	s := surveyOf("a1 b1 c1 | a2! b2 c2")
+	if s.Groups[1].Leader = "a2"; !fits(checkLeaders(s), "has no leader") {
+		t.Error("a dead master counts as a leader")
 	}
 }
 

@@ -107,7 +107,9 @@ func (o *Operator) Rebalance(ctx context.Context, b Balance) error {
 }
 
 // parseWeights reads NODE=WEIGHT,… Any member stands for its group.
-func (o *Operator) parseWeights(ctx context.Context, text string) (map[slotmap.GroupID]float64, error) {
+func (o *Operator) parseWeights(
+	ctx context.Context, text string,
+) (map[slotmap.GroupID]float64, error) {
 	weights := map[slotmap.GroupID]float64{}
 	for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' }) {
 		name, digits, _ := strings.Cut(word, "=")
@@ -184,8 +186,8 @@ func follow(running []health.Migration, sizes map[string]int) error {
 	}
 	total := sum(sizes)
 	return waiting("%d%% of %d slots; %s under way, with %d keys and %s copied%s",
-		100*(total-left)/max(total, 1), total, show.Number(len(running), "migration"), keys, show.Bytes(bytes),
-		trouble)
+		100*(total-left)/max(total, 1), total, show.Number(len(running), "migration"), keys,
+		show.Bytes(bytes), trouble)
 }
 
 func countSlots(ranges []slotmap.Range) (n int) {
@@ -196,7 +198,9 @@ func countSlots(ranges []slotmap.Range) (n int) {
 }
 
 // askMoves sends CLUSTER REBALANCE, and returns its plan.
-func (o *Operator) askMoves(ctx context.Context, want spread, options ...string) ([]slotMove, error) {
+func (o *Operator) askMoves(
+	ctx context.Context, want spread, options ...string,
+) ([]slotMove, error) {
 	s, words := o.survey, append([]string{"CLUSTER", "REBALANCE"}, options...)
 	if want.useEmpty {
 		words = append(words, "USE-EMPTY-MASTERS")

@@ -44,7 +44,9 @@ func (o *Operator) Remove(ctx context.Context, text string, alone bool) error {
 		}
 	}
 	victim, err := name.one(found)
-	if err != nil {
+	if len(found) == 0 {
+		return fmt.Errorf("%w. If it was removed a while ago, nothing is left to do", err)
+	} else if err != nil {
 		return err
 	}
 	plan, err := planRemoval(o.survey, victim, alone)
@@ -217,7 +219,9 @@ func (o *Operator) willLeave(ctx context.Context, out []*health.Node) error {
 
 // forget takes nodes out of the cluster, replicas before masters. A master whose group stays hands
 // over first, to one of successors if it can.
-func (o *Operator) forget(ctx context.Context, out []*health.Node, successors []slotmap.NodeID) error {
+func (o *Operator) forget(
+	ctx context.Context, out []*health.Node, successors []slotmap.NodeID,
+) error {
 	out = slices.Clone(out)
 	return o.await(ctx, func(s *health.Survey) error {
 		var next *health.Node

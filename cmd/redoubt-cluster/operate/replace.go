@@ -2,6 +2,7 @@ package operate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -27,7 +28,15 @@ type swap struct {
 // Replace puts new nodes in the place of a node, or of all nodes of a machine.
 func (o *Operator) Replace(ctx context.Context, old string, addrs []string) error {
 	name := parseName(ctx, old, true)
-	if err := o.begin(ctx); err != nil {
+	err := o.begin(ctx)
+	if errors.Is(err, errNoCluster) && o.isNamed(name, o.survey) {
+		// --addr names an old node, which an earlier run has forgotten. The new ones are members then.
+		if s, _ := o.Access.SurveyAt(ctx, addrs[0]); s != nil && len(s.Nodes) > 1 {
+			o.use(s, addrs[0])
+			err = o.await(ctx, checkLeaders)
+		}
+	}
+	if err != nil {
 		return err
 	}
 	contact, all, err := o.admit(ctx, addrs)
@@ -111,7 +120,8 @@ func planReplacement(s *health.Survey, name nodeName, all []*candidate) (plan []
 	}
 	if len(vacant) != len(free) {
 		return nil, fmt.Errorf("%s stands for %s to replace, and the command line has %s that no "+
-			"group has yet", name.text, show.Number(len(vacant), "node"), show.Number(len(free), "new node"))
+			"group has yet", name.text, show.Number(len(vacant), "node"),
+			show.Number(len(free), "new node"))
 	}
 	more, err := pair(s, vacant, free)
 	return append(plan, more...), err

@@ -79,7 +79,8 @@ func describe(s *health.Survey, g *health.Group) string {
 // one has too few voters for that.
 func checkLeaders(s *health.Survey) (election error) {
 	for _, g := range slices.Concat(s.Groups, []health.Group{s.Metadata}) {
-		if g.Leader != "" || g.ID != "" && g.SlotCount == 0 {
+		// The others may not have noticed yet that their leader has died.
+		if leader := s.Node(g.Leader); leader != nil && leader.Up || g.ID != "" && g.SlotCount == 0 {
 			continue
 		}
 		up := 0
