@@ -444,5 +444,8 @@ func TestRemovingDeadNodes(t *testing.T) {
 	f.kill("10") // the master
 	f.run("remove --addr @20 @10", "Removing the node at", "which was down")
 	f.run("remove --addr @20 @10", "out of the cluster already")
-	f.healthy("20", 3)
+	// Not healthy: the dead group's witness has set its store aside.
+	if s := f.survey("20"); len(s.Nodes) != 3 || !s.Settled {
+		t.Errorf("%d nodes are left: %v", len(s.Nodes), s.Unsettled)
+	}
 }
