@@ -14,6 +14,8 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 )
 
+const script = "browser.test.js"
+
 // process is a node, as browser.test.js gets it.
 type process struct {
 	Pid  int    `json:"pid"`
@@ -30,6 +32,9 @@ func TestInChromium(t *testing.T) {
 	if _, err := os.Stat("node_modules/playwright-core"); err != nil {
 		tier.Missing(t, "playwright-core")
 	}
+	if _, err := os.Stat(script); err != nil { // go test then notices when it has changed
+		t.Fatal(err)
+	}
 	c, err := proc.New(tier.Server(t, proc.Build), t.TempDir(), 5, "--cluster-node-timeout", "2000")
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +48,7 @@ func TestInChromium(t *testing.T) {
 		t.Fatal(err)
 	}
 	chromium, _ := exec.LookPath("chromium")
-	browser := proc.Command("node", "--test-reporter=spec", "browser.test.js")
+	browser := proc.Command("node", "--test-reporter=spec", script)
 	browser.Env = append(os.Environ(), "NODES="+string(described), "CHROMIUM="+chromium)
 	out, err := browser.CombinedOutput()
 	t.Logf("%s", out)
