@@ -120,10 +120,10 @@ func (r *restore) openBackup(ctx context.Context, path string) (b *manifest.Back
 	if path == "-" {
 		path = "standard input"
 	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+	if err != nil && !errors.Is(err, os.ErrNotExist) { // that error has the path
+		err = fmt.Errorf("%s: %w", path, err)
 	}
-	return b, nil
+	return b, err
 }
 
 func (r *restore) describe() {
@@ -253,7 +253,7 @@ func (r *restore) judge(c *comparison) error {
 	missing, different := int64(c.missing.n), int64(c.different.n)
 	fmt.Printf("Compared with the backup: %d of %s are the same%s\n", c.same.Load(),
 		show.Number(listed, "key"), counts(
-			count{c.unread.Load(), "there, and too large to read back"},
+			count{c.unread.Load(), "too large, so only their length was checked"},
 			count{c.expired.Load(), "expired"}, count{different, "different"}, count{missing, "missing"}))
 	if r.only != nil {
 		fmt.Println("Note: with --slots, users and functions are left out")

@@ -77,9 +77,9 @@ func TestRestore(t *testing.T) {
 		has(t, lone, want)
 	})
 	run("what exists", func(t *testing.T) {
-		restores(t, three, all+"Loaded 2 of 3 users", dir)
+		restores(t, three, all+"Loaded 2 users", dir)
 		has(t, three, want)
-		restores(t, three, "Loaded 0 of 3 users, the same already: 3", dir, "--keep")
+		restores(t, three, "Loaded 0 users, the same already: 3", dir, "--keep")
 		do(t, three, 3, "SET", "{b}text", "newer")
 		refuses(t, three, fmt.Sprintf("has %d of the backup's", len(want.Keys)), dir)
 		do(t, three, 0, "DEL", "{a}list")

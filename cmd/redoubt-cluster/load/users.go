@@ -147,8 +147,8 @@ func (j *job) loadUsers(ctx context.Context, p *userPlan) error {
 			return fmt.Errorf("the keys were loaded, but not the user %q: %w", u.Name, err)
 		}
 	}
-	if all := len(p.load) + p.same + p.kept; all > 0 {
-		fmt.Printf("Loaded %d of %s%s\n", len(p.load), show.Number(all, "user"),
+	if len(p.load)+p.same+p.kept > 0 {
+		fmt.Printf("Loaded %s%s\n", show.Number(len(p.load), "user"),
 			counts(count{int64(p.same), "the same already"}, count{int64(p.kept), "left as they are"}))
 	}
 	for _, note := range p.notes {
