@@ -26,7 +26,8 @@ func TestSameValue(t *testing.T) {
 	}{
 		"a set in another order":  {dump(rdb.Set, a, b), dump(rdb.Set, b, a), true},
 		"a hash in another order": {dump(rdb.Hash, a, b), dump(rdb.Hash, b, a), true},
-		"a field has expired":     {dump(rdb.TimedHash, a, field("b", "2", now)), dump(rdb.Hash, a), true},
+		"a field has expired": {
+			dump(rdb.TimedHash, a, field("b", "2", now)), dump(rdb.Hash, a), true},
 
 		"a list in another order": {dump(rdb.List, a, b), dump(rdb.List, b, a), false},
 		"a member is missing":     {dump(rdb.Set, a, b), dump(rdb.Set, a), false},

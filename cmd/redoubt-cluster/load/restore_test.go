@@ -47,7 +47,8 @@ func fill(t *testing.T, c *proc.Cluster) {
 		"XREADGROUP GROUP g alice COUNT 2 STREAMS {c}stream >", "XDEL {c}stream 1-1",
 		"XGROUP CREATE {a}empty g $ MKSTREAM",
 		"ACL SETUSER app on >secret ~app:* &news.* +@read +set (~other:* +get)",
-		"ACL SETUSER former off ~no\u00a0break +@write +@read +ping -@dangerous +script +config|get -eval",
+		"ACL SETUSER former off ~no\u00a0break " +
+			"+@write +@read +ping -@dangerous +script +config|get -eval",
 	} {
 		do(t, c, 0, strings.Split(line, " ")...)
 	}
@@ -196,7 +197,8 @@ func badBackups(t *testing.T, to *proc.Cluster, good string) {
 		check(t, os.CopyFS(dir, os.DirFS(good)))
 		check(t, spoil(dir))
 		refuses(t, to, want, dir)
-		if _, err := runRestore(t.Context(), t, "--check", dir); !strings.Contains(fmt.Sprint(err), want) {
+		_, err := runRestore(t.Context(), t, "--check", dir)
+		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("--check ends with %v, want %q", err, want)
 		}
 	}
@@ -230,7 +232,9 @@ func TestRestoreThroughAFailover(t *testing.T) {
 			dir = ""
 		}
 	}
-	await(t, "all have expired", func() bool { return do(t, from, 0, "HLEN", "{a}fields").Integer() == 0 })
+	await(t, "all have expired", func() bool {
+		return do(t, from, 0, "HLEN", "{a}fields").Integer() == 0
+	})
 	master := slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return to.Role(i) == "master" })
 	replica := to.Addr((master + 1) % 3)
 	check(t, to.Call(master, "CLIENT", "PAUSE", "60000", "WRITE").Err)
@@ -266,7 +270,8 @@ func TestRestoreWithPasswords(t *testing.T) {
 		do(t, to, 0, "CONFIG", "SET", "requirepass", password)
 		restores(t, to, "Note: the user default has", dir, "-a", password)
 		call := func(user, password string, words ...string) error {
-			_, err := (&access.Access{User: user, Password: password}).Call(t.Context(), to.Addr(0), words...)
+			a := &access.Access{User: user, Password: password}
+			_, err := a.Call(t.Context(), to.Addr(0), words...)
 			return err
 		}
 		check(t, errors.Join(call("", c.after, "GET", "k"), call("app", "secret", "GET", "k")))

@@ -30,7 +30,8 @@ func TestDefaultUserIsOnlyNarrowed(t *testing.T) {
 		{"off nopass" + all, "on nopass" + all, false},
 		{"on nopass" + all + " -flushall", "on nopass" + all, false},
 	} {
-		hashes := strings.NewReplacer("#a", "#"+strings.Repeat("a", 64), "#b", "#"+strings.Repeat("b", 64))
+		hashes := strings.NewReplacer("#a", "#"+strings.Repeat("a", 64),
+			"#b", "#"+strings.Repeat("b", 64))
 		c.has, c.old = hashes.Replace(c.has), hashes.Replace(c.old)
 		old := []*slotmap.User{{Name: slotmap.DefaultUser, Rules: c.old}}
 		p, err := (&job{replace: true}).decideUsers(old, map[string]string{slotmap.DefaultUser: c.has})
