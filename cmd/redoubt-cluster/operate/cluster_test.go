@@ -361,6 +361,19 @@ func TestOneMasterWithTwoReplicas(t *testing.T) {
 	f.refuse("replace --addr @10 @20 @40", "redoubt-cluster recover")
 }
 
+// A lone node that listens on all addresses does not know which one is its own.
+func TestGrowingASingleNode(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "20 30")
+	f.start("11", "--bind", "0.0.0.0")
+	f.run("create @11")
+	f.call(f.addr("11"), "SET key value")
+	f.run("add --addr @11 --replica-of @11 @20 @30", "to the group of "+f.addr("11"))
+	if s := f.healthy("30", 3); s.Groups[0].Keys != 1 {
+		t.Errorf("the group has %d keys", s.Groups[0].Keys)
+	}
+}
+
 func TestNothingChangesAfterBadInput(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "10 20 30 31")

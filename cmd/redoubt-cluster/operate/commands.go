@@ -141,9 +141,9 @@ func addCommand(in *invocation) *cli.Command {
 		Usage:     "add a master with its replicas, or replicas",
 		ArgsUsage: "[HOST:PORT...]",
 		Description: `Takes nodes that run, alone and empty, into the cluster. They become one master
-with its replicas, or as many masters as --replicas allows, and get their share of the slots. With
---replica-of they become replicas instead. The local cluster starts the nodes itself if none is
-named.` + repeatHelp + nodeHelp + `
+with its replicas (several, if --replicas is given and allows that), and get their share of the
+slots. With --replica-of they become replicas instead. The local cluster starts the nodes itself if
+none is named.` + repeatHelp + nodeHelp + `
 
 Examples:
   redoubt-cluster add --addr db1:7000 db4:7000 db5:7000

@@ -35,8 +35,7 @@ type candidate struct {
 	place  place  // its machine is host
 	survey *health.Survey
 
-	// Where other nodes call it. A node that listens on all addresses learns its host only from its
-	// first peer. Until then host is where this program reaches it, and fixed is false.
+	// Where other nodes call it. fixed is false if the node does not know its host yet (fillHost).
 	host, port, busPort string
 	fixed               bool
 
@@ -106,11 +105,8 @@ func (o *Operator) inspect(ctx context.Context, addr string) (*candidate, error)
 		return nil, fmt.Errorf("the node at %s is leaving a cluster", addr)
 	}
 	c := &candidate{id: me.ID, addr: addr, survey: s, busPort: strconv.Itoa(me.BusPort),
-		password: joinPassword(conn)}
+		password: joinPassword(conn), fixed: fillHost(ctx, s, addr)}
 	c.host, c.port, _ = net.SplitHostPort(me.Addr)
-	if c.fixed = c.host != ""; !c.fixed {
-		c.host, c.port, _ = net.SplitHostPort(addr)
-	}
 	if ips := resolve(ctx, c.host); len(ips) > 0 { // MEET takes no names
 		c.host = ips[0]
 	}

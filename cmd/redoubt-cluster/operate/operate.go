@@ -62,6 +62,7 @@ func (o *Operator) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	fillHost(ctx, v.Survey, v.From)
 	if o.use(v.Survey, v.From); isBlank(v.Survey) {
 		return fmt.Errorf("the node at %s %w", v.From, errNoCluster)
 	}
@@ -97,6 +98,7 @@ func (o *Operator) look(ctx context.Context) error {
 			continue
 		}
 		if s.Observer == n.ID && s.Node(n.ID) != nil {
+			fillHost(ctx, s, o.addr(&n))
 			o.survey = s
 			return nil
 		}

@@ -21,6 +21,26 @@ func isBlank(s *health.Survey) bool {
 	return len(s.Nodes) == 1 && s.Slots.Unassigned == slotmap.SlotCount
 }
 
+// fillHost reports whether the node that has made a survey knows its own host. One that listens on
+// all addresses learns that only from its first peer; then the host of addr, at which it has
+// answered, is filled in.
+func fillHost(ctx context.Context, s *health.Survey, addr string) (known bool) {
+	me := s.Node(s.Observer)
+	if me == nil || me.Machine != "" {
+		return true
+	}
+	me.Machine, _, _ = net.SplitHostPort(addr)
+	if ips := resolve(ctx, me.Machine); len(ips) > 0 {
+		me.Machine = ips[0]
+	}
+	for _, own := range []*string{&me.Addr, &me.TLSAddr} {
+		if _, port, err := net.SplitHostPort(*own); err == nil {
+			*own = net.JoinHostPort(me.Machine, port)
+		}
+	}
+	return false
+}
+
 func placeOf(n *health.Node) place { return place{n.Machine, n.Zone} }
 
 // members returns the data members of a group, its master first.
