@@ -7,6 +7,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
+	"github.com/redoubtdb/redoubt/shardgroup/timing"
 )
 
 // Group commit: how the writes of many connections become one entry of the log. The loop is in this
@@ -41,7 +42,7 @@ type committer struct {
 	lacksSpace  func(bytes int) bool    // diskSpace.lacksSpace
 	memory      func() *fsm.MemoryRules // see Deps.Memory
 
-	commits, commitNanos atomic.Int64 // see Commits
+	commits timing.Histogram // see Commits
 
 	proposals atomic.Uint64
 	queue     *queue
@@ -113,8 +114,7 @@ func (l *commitLoop) follow(outcomes *replica.Waiter, b *batch) {
 	}
 	l.c.conclude(b, err)
 	if err == nil {
-		l.c.commits.Add(1)
-		l.c.commitNanos.Add(int64(took))
+		l.c.commits.Add(took)
 		l.evictOvershoot()
 	}
 }
@@ -122,8 +122,12 @@ func (l *commitLoop) follow(outcomes *replica.Waiter, b *batch) {
 // Commits returns how many entries of requests this member has committed as the leader, and the sum
 // of their times from being proposed to being applied.
 func (c *committer) Commits() (n int64, took time.Duration) {
-	return c.commits.Load(), time.Duration(c.commitNanos.Load())
+	times := c.CommitTimes()
+	return int64(times.Count), times.Sum
 }
+
+// CommitTimes is Commits as a histogram.
+func (c *committer) CommitTimes() timing.Counts { return c.commits.Counts() }
 
 // next returns the next batch that was proposed, nil if proposing failed. open is false once the
 // group is closed.

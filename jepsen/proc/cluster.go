@@ -44,8 +44,8 @@ type Cluster struct {
 	// Grouped gives each node a process group, which Signal reaches as a whole: redis-server writes
 	// snapshots in a child, which would go on alone. It is set before any node is started.
 	Grouped bool
-	// Standalone and Sentinel open those ports on nodes that are started from now on.
-	Standalone, Sentinel bool
+	// Standalone, Sentinel and HTTP open those ports on nodes that are started from now on.
+	Standalone, Sentinel, HTTP bool
 }
 
 // process is one node: its port and files outlive the process.

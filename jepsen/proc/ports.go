@@ -13,6 +13,7 @@ const (
 	standalonePortOffset = 3000
 	sentinelPortOffset   = 6000
 	upHTTPPortOffset     = 3 * standalonePortOffset // of redoubt-cluster up
+	httpPortOffset       = -3000                    // below all other ports
 	busPortOffset        = 10000
 	firstPort            = 20000
 	portRange            = 2700
@@ -54,7 +55,8 @@ func (p *ports) claim(port int) bool {
 		return false
 	}
 	if !free(port) || !free(port+busPortOffset) || !free(port+standalonePortOffset) ||
-		!free(port+sentinelPortOffset) || !free(port+upHTTPPortOffset) {
+		!free(port+sentinelPortOffset) || !free(port+upHTTPPortOffset) ||
+		!free(port+httpPortOffset) {
 		_ = claim.Close()
 		return false
 	}

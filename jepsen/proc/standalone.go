@@ -19,6 +19,11 @@ func (c *Cluster) SentinelAddr(i int) string {
 	return net.JoinHostPort(c.nodes[i].host, c.nodes[i].portAt(sentinelPortOffset))
 }
 
+// HTTPAddr is the same for its http-port (Cluster.HTTP).
+func (c *Cluster) HTTPAddr(i int) string {
+	return net.JoinHostPort(c.nodes[i].host, c.nodes[i].portAt(httpPortOffset))
+}
+
 // CallStandalone runs one command on the standalone port of node i.
 func (c *Cluster) CallStandalone(i int, words ...string) client.Reply {
 	return call(c.StandaloneAddr(i), words)
@@ -31,6 +36,9 @@ func (c *Cluster) furtherPorts(i int) (args []string) {
 	}
 	if c.Sentinel {
 		args = append(args, "--sentinel-port", c.nodes[i].portAt(sentinelPortOffset))
+	}
+	if c.HTTP {
+		args = append(args, "--http-port", c.nodes[i].portAt(httpPortOffset))
 	}
 	return args
 }

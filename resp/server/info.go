@@ -41,26 +41,33 @@ func lolwut(_ *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 
 // infoData gathers what INFO prints for a client.
 func (s *Server) infoData(c *Conn) *info.Data {
+	d := s.Info()
+	d.Role, d.Standalone = c.role, c.standalone
+	if c.standalone {
+		s.addOtherGroups(d)
+	}
+	return d
+}
+
+// Info gathers what INFO prints on the cluster port. It asks no other node.
+func (s *Server) Info() *info.Data {
 	d := &info.Data{
 		Config: s.cfg.Load(), RunID: s.history.RunID(), Started: s.started,
 		Clients: s.clientCount(), Links: func() int { return len(s.inspect.Links()) },
 		Memory:   s.readMemory,
 		Commands: s.history.CommandStats, Errors: s.history.ErrorStats(),
 		Percentiles: s.percentiles, HotWindow: s.history.Hot.LastWindow(),
-		Persistence: s.inspect.Persistence(), Role: c.role, Groups: s.inspect.Groups,
-		MetaLeader: s.topology.MetaLeader(), Standalone: c.standalone, Forwarding: s.proxyStats,
+		Persistence: s.inspect.Persistence(), Role: s.cluster.Role, Groups: s.inspect.Groups,
+		MetaLeader: s.topology.MetaLeader(), Forwarding: s.proxyStats,
+		Waiting: s.waitingClients, Times: s.history.Times,
 	}
 	d.Loading = s.loads(d.Standalone)
 	d.Channels.Plain, d.Channels.Patterns, d.Channels.Sharded = s.hub.Sizes()
 	s.tracked.addTo(d)
 	s.remote.tracked.addTo(d)
-	d.Blocked, d.Unsent = s.waitingClients()
 	d.Programs = s.programs()
 	d.Counters, d.Rates = s.history.Since(s.counters(), s.started)
 	d.Databases = s.inspect.Data().Databases()
-	if c.standalone {
-		s.addOtherGroups(d)
-	}
 	keys := s.inspect.Data().Stats()
 	d.LoadedKeys, d.StaleShare = keys.Loaded, keys.Expiry.StaleShare
 	d.CurrentExcessNanos = keys.CurrentExcessNanos

@@ -2,11 +2,11 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"net"
 
 	"github.com/redoubtdb/redoubt/resp/server/acl"
-	"github.com/redoubtdb/redoubt/resp/server/certs"
 )
 
 // Visitor is a client of http-port, for one request. It runs no commands, but has a user like any
@@ -85,5 +85,5 @@ func (v *Visitor) noteDenied(why acl.Denial, object, user string) {
 	v.srv.logDenied(client, acl.Event{Why: why, Context: visitorContext, Object: object, User: user})
 }
 
-// Certificates returns the present certificates, which CONFIG SET renews.
-func (s *Server) Certificates() *certs.Store { return &s.certificates }
+// TLSForProbes is certs.Store.ServerForProbes of the certificates that CONFIG SET renews.
+func (s *Server) TLSForProbes() *tls.Config { return s.certificates.ServerForProbes() }

@@ -64,6 +64,7 @@ type Replica struct {
 	filter     *filter
 	newEntries entrySignal
 	transfer   transferState
+	leaders    leaderChanges
 	stable     raft.StableStore // without the stableStore wrapper
 	syncLog    func() error     // see persistence.GroupStore.SyncLog
 
@@ -298,6 +299,7 @@ func (r *Replica) newRaft(c *raft.Config, log raft.LogStore, stable raft.StableS
 	}
 	if err == nil {
 		r.past.Store(r.raft.LastIndex())
+		r.leaders.follow(r.raft)
 	}
 	return err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup/timing"
 )
 
 // How snapshots take the place of the log.
@@ -205,6 +206,8 @@ type snapshotStore struct {
 	// taken and stored.
 	ownReleased atomic.Pointer[<-chan struct{}]
 
+	written timing.Histogram // from Create to Close
+
 	mu     sync.Mutex // guards newest and bytes
 	newest position
 	bytes  uint64 // of the newest
@@ -300,7 +303,9 @@ func (s *snapshotStore) Create(
 	if err != nil {
 		return nil, err
 	}
-	return &snapshotSink{SnapshotSink: sink, store: s, at: position{index, term}}, nil
+	return &snapshotSink{
+		SnapshotSink: sink, store: s, at: position{index, term}, began: time.Now(),
+	}, nil
 }
 
 // note takes a complete snapshot into account, and reports whether there is no newer one.
@@ -332,6 +337,7 @@ type snapshotSink struct {
 	raft.SnapshotSink
 	store *snapshotStore
 	at    position
+	began time.Time
 	bytes uint64 // written
 
 	released <-chan struct{} // machineSnapshot.released; nil if a leader has sent the snapshot
@@ -374,6 +380,10 @@ func (s *snapshotSink) Expect(bytes int64) {
 func (s *snapshotSink) Close() error {
 	if err := s.SnapshotSink.Close(); err != nil {
 		return err
+	}
+	if !s.began.IsZero() { // the library may close a sink twice
+		s.store.written.Since(s.began)
+		s.began = time.Time{}
 	}
 	own := s.released != nil
 	if own {

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/shardgroup/timing"
 )
 
 // What stands between the library and the disk. The library's log is recentEntries, which keeps the
@@ -281,6 +282,7 @@ func (l *logStore) StoreLogs(entries []*raft.Log) error {
 		l.newEntries.stored(entries[len(entries)-1].Index)
 		return nil
 	}
+	defer l.flusher.syncs.Since(time.Now())
 	defer l.stores.writing.Store(nil)
 	err := l.stores.write("store log", func() error { return l.inner.StoreLogs(entries) })
 	if time.Since(began) > l.diskStall {
@@ -392,9 +394,10 @@ func (l *logStore) suffices() bool {
 // flusher makes the entries of a leader durable in the background.
 type flusher struct {
 	log     persistence.DeferringLog
-	done    func(err error) // called with each sync's outcome, before its waiters wake
-	durable atomic.Uint64   // entries up to this index are durable, or were never stored by a leader
-	told    atomic.Uint64   // the highest commit index that this member has sent to others as leader
+	done    func(err error)  // called with each sync's outcome, before its waiters wake
+	durable atomic.Uint64    // entries up to this index are durable, or were never stored by a leader
+	told    atomic.Uint64    // the highest commit index that this member has sent to others as leader
+	syncs   timing.Histogram // of all appends, deferred or not
 
 	mu     sync.Mutex
 	busy   chan struct{} // guarded by mu; closed when the sync under way has ended; nil: none
@@ -425,6 +428,7 @@ func (r *Replica) newFlusher(log raft.LogStore) (*flusher, error) {
 
 // store stores entries and starts their sync.
 func (f *flusher) store(entries []*raft.Log) error {
+	began := time.Now()
 	f.durable.Store(entries[0].Index - 1)
 	if err := f.log.StoreUnsynced(entries); err != nil {
 		return err
@@ -436,6 +440,7 @@ func (f *flusher) store(entries []*raft.Log) error {
 	last := entries[len(entries)-1].Index
 	f.ending.Go(func() {
 		err := f.log.Sync()
+		f.syncs.Since(began)
 		if err == nil {
 			f.durable.Store(last)
 		}

@@ -72,6 +72,7 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 			status.Pending = in.groupPending()
 			p := g.Comparisons()
 			status.Compared, status.Mismatches = p.Checked, p.Mismatches
+			status.Activity.Commits = g.CommitTimes()
 			status.Panics, status.Held = g.Panics(), g.Held()
 			status.TimeAhead, status.WrongClocks = g.TimeAhead(), g.WrongClocks()
 			out = append(out, status)
@@ -100,7 +101,7 @@ func (in *inspector) statusOf(
 	s := cluster.GroupStatus{
 		Kind: kind, ID: id, State: r.State(), Leader: leaderID, Term: term,
 		LastIndex: r.LastIndex(), CommitIndex: r.CommitIndex(), AppliedIndex: r.AppliedIndex(),
-		SnapshotIndex: r.SnapshotIndex(),
+		SnapshotIndex: r.SnapshotIndex(), Activity: r.Activity(),
 	}
 	progress := make(map[string]replica.Peer)
 	if r.IsLeader() {

@@ -159,7 +159,7 @@ func (s *Server) listen(addr string) error {
 
 func (s *Server) tlsConfig(*tls.ClientHelloInfo) (*tls.Config, error) {
 	if _, frontend := s.node(); frontend != nil {
-		return frontend.Certificates().ServerForProbes(), nil
+		return frontend.TLSForProbes(), nil
 	}
 	return s.first.ServerForProbes(), nil
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/shardgroup/timing"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -191,6 +192,7 @@ type GroupStatus struct {
 	SnapshotIndex uint64
 	LeaseValid    bool // leader only: reads are served without a message
 	Members       []MemberStatus
+	Activity      timing.Activity
 
 	// Of the node's own data group only; the counts begin when the member is opened.
 	TimeAhead  time.Duration // of the log time over the voters' clocks

@@ -14,6 +14,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/shardgroup/timing"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -42,15 +43,18 @@ type Data struct {
 	Channels Channels
 	Programs Programs
 	Tracking Tracking
-	Blocked  int   // clients with a command that waits
-	Unsent   int64 // the most bytes that wait for one client
 	Memory   func() *Memory
 	Counters Counters // since the last CONFIG RESETSTAT
 	Rates    Rates
 	Commands func() map[string]CommandStats // by name
 	Errors   map[string]int64               // replies by error code
 
-	Percentiles func() map[string][]Percentile // by command
+	// Waiting returns how many clients have a command that waits, and the most bytes that wait for
+	// one client. It visits all clients.
+	Waiting func() (blocked int, unsent int64)
+
+	Times       func() map[string]timing.Counts // by command
+	Percentiles func() map[string][]Percentile  // by command
 	HotWindow   HotWindow
 
 	LoadedKeys         int64   // of the last snapshot that was loaded

@@ -80,12 +80,13 @@ func machineName(arch string) string {
 }
 
 func writeClients(d *Data, b *text) {
+	blocked, unsent := d.Waiting()
 	b.put("connected_clients", d.Clients)
 	b.put("cluster_connections", d.Links())
 	b.put("maxclients", d.Config.Clients.Max)
 	b.put("client_recent_max_input_buffer", 0)
-	b.put("client_recent_max_output_buffer", d.Unsent)
-	b.put("blocked_clients", d.Blocked)
+	b.put("client_recent_max_output_buffer", unsent)
+	b.put("blocked_clients", blocked)
 	b.put("tracking_clients", d.Tracking.Clients)
 	b.put("clients_in_timeout_table", 0)
 }

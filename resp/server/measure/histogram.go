@@ -3,6 +3,8 @@ package measure
 import (
 	"math/bits"
 	"sync/atomic"
+
+	"github.com/redoubtdb/redoubt/shardgroup/timing"
 )
 
 // Histogram counts times of commands. Those up to 256 ns have a counter each; above, each power of
@@ -39,6 +41,24 @@ func (h *Histogram) Total() (n int64) {
 		n += h.counts[i].Load()
 	}
 	return n
+}
+
+// Counts returns the times in the buckets of package timing, without their sum.
+func (h *Histogram) Counts() (c timing.Counts) {
+	part := 0
+	addUpTo := func(last int) {
+		for ; part <= last; part++ {
+			c.Count += uint64(h.counts[part].Load())
+		}
+	}
+	for _, bound := range timing.Bounds() {
+		if bound < 1<<maxTimeBits {
+			addUpTo(partOf(int64(bound)))
+			c.Within = append(c.Within, c.Count)
+		}
+	}
+	addUpTo(len(h.counts) - 1)
+	return c
 }
 
 // Percentile returns the time that a share of all commands did not exceed, in microseconds.

@@ -14,6 +14,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/info"
+	"github.com/redoubtdb/redoubt/shardgroup/timing"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -201,6 +202,21 @@ func (h *History) CommandStats() map[string]info.CommandStats {
 		out[key.(*command.Spec).Name] = info.CommandStats{
 			Calls: stat.Calls.Load(), Micros: stat.nanos.Load() / int64(time.Microsecond),
 			Rejected: stat.Rejected.Load(), Failed: stat.Failed.Load(),
+		}
+		return true
+	})
+	return out
+}
+
+// Times returns how long the calls of each command took, as far as latency-tracking was on.
+func (h *History) Times() map[string]timing.Counts {
+	out := map[string]timing.Counts{}
+	h.commands.Range(func(key, value any) bool {
+		stat := value.(*CommandStat)
+		if times := stat.times.Load(); times != nil {
+			counts := times.Counts()
+			counts.Sum = time.Duration(stat.nanos.Load())
+			out[key.(*command.Spec).Name] = counts
 		}
 		return true
 	})
