@@ -36,9 +36,11 @@ const (
 	idleTimeout    = 2 * time.Minute // longer than the usual intervals of scrapes
 )
 
-// The words of the probes that do not come from the node.
+// The answers of the probes. Anybody may ask, so they tell no reasons.
 const (
 	wordAlive    = "ok"
+	wordReady    = "ready"
+	wordUnready  = "unready"
 	wordLoading  = "loading"
 	wordStopping = "stopping"
 )
@@ -55,8 +57,8 @@ type Deps struct {
 type Node struct {
 	// Frontend returns nil until the node knows the users.
 	Frontend func() *server.Server
-	// Ready reports whether clients may be sent here, with one word that says why.
-	Ready  func() (word string, ready bool)
+	// Ready reports whether the node has caught up, so that clients may be sent to it.
+	Ready  func() bool
 	Routes []Route
 }
 
@@ -205,12 +207,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		say(w, http.StatusServiceUnavailable, wordStopping)
 	case frontend == nil:
 		say(w, http.StatusServiceUnavailable, wordLoading)
+	case r.URL.Path == "/readyz" && n.Ready():
+		say(w, http.StatusOK, wordReady)
 	case r.URL.Path == "/readyz":
-		if word, ready := n.Ready(); ready {
-			say(w, http.StatusOK, word)
-		} else {
-			say(w, http.StatusServiceUnavailable, word)
-		}
+		say(w, http.StatusServiceUnavailable, wordUnready)
 	default:
 		if v := s.admit(w, r, frontend); v != nil {
 			s.conns.keep(connOf(r))
