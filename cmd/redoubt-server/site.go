@@ -18,8 +18,12 @@ func shown(n *node.Node) web.Node {
 	scrape := metrics.Handler(metrics.Deps{
 		Info: func() *info.Data { return n.Frontend().Info() }, Report: n.Report, Log: n.Log,
 	})
+	ready := func() bool { // a fresh node has caught up too, but could only answer CLUSTERDOWN
+		r := n.Report()
+		return r.Ready && r.Slots.Served+r.Slots.Down > 0
+	}
 	return web.Node{
-		Frontend: n.Frontend, Ready: func() bool { return n.Report().Ready },
+		Frontend: n.Frontend, Ready: ready,
 		Routes: append(routes,
 			web.Route{Pattern: "/metrics", Command: []string{"info"}, Handler: scrape}),
 	}

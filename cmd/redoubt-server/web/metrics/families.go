@@ -30,7 +30,8 @@ func healthFamilies() []family {
 		{"node_info", "id addr zone", "The node, as labels", func(s *scrape) {
 			s.put(1, string(s.report.ID), s.report.Addr, s.report.Zone)
 		}},
-		{"ready", "", "1 if /readyz succeeds", func(s *scrape) { s.flag(s.report.Ready) }},
+		{"ready", "", "1 if this node has caught up in its groups, and votes",
+			func(s *scrape) { s.flag(s.report.Ready) }},
 		{"verdict", "", "The cluster as this node knows it: 0 healthy, 1 degraded, 2 down",
 			func(s *scrape) { s.put(s.report.Verdict) }},
 		{"finding", "code level", "1 while this node knows of such a fault", func(s *scrape) {
