@@ -70,11 +70,11 @@ type clock struct {
 	wall  func() int64 // ms since 1970
 	began time.Time
 
-	median atomic.Int64                               // an origin; 0: the wall clock is trusted
-	asked  atomic.Pointer[clockPoll]                  // how things stood when the voters were last asked
-	judged atomic.Int64                               // an origin: the own clock in the last finished poll
-	wrong  atomic.Pointer[map[slotmap.NodeID]float64] // see Group.WrongClocks
-	ask    chan struct{}                              // makes watchClocks ask at once; capacity 1
+	median atomic.Int64                 // an origin; 0: the wall clock is trusted
+	asked  atomic.Pointer[clockPoll]    // how things stood when the voters were last asked
+	judged atomic.Int64                 // an origin: the own clock in the last finished poll
+	wrong  atomic.Pointer[secondsAhead] // see Group.WrongClocks
+	ask    chan struct{}                // makes watchClocks ask at once; capacity 1
 
 	mu   sync.Mutex    // guards the rest
 	last int64         // ms: the latest result of now
@@ -100,7 +100,7 @@ func newClock(wall func() int64) *clock {
 	}
 	c := &clock{wall: wall, began: time.Now(), ask: make(chan struct{}, 1)}
 	c.asked.Store(&clockPoll{})
-	c.wrong.Store(new(map[slotmap.NodeID]float64))
+	c.wrong.Store(new(secondsAhead))
 	return c
 }
 
@@ -190,9 +190,12 @@ func (c *clock) ahead(applied int64) time.Duration {
 // median of the voters' clocks if that disagrees.
 func (g *Group) TrustedTime(wall int64) int64 { return g.clock.correct(wall) }
 
-// WrongClocks returns by how many seconds the clocks were ahead of the median that disagreed with it
-// when the voters were last asked. The caller must not change the result.
-func (g *Group) WrongClocks() map[slotmap.NodeID]float64 { return *g.clock.wrong.Load() }
+// secondsAhead says by how much nodes' clocks are ahead of the median.
+type secondsAhead = map[slotmap.NodeID]float64
+
+// WrongClocks returns the clocks that disagreed with the median when the voters were last asked.
+// The caller must not change the result.
+func (g *Group) WrongClocks() secondsAhead { return *g.clock.wrong.Load() }
 
 // TimeAhead is how far the log time is ahead of the trusted time.
 func (g *Group) TimeAhead() time.Duration {
@@ -349,7 +352,7 @@ func (t *timekeeper) serveClock(context.Context, bus.Identity, []byte) ([]byte, 
 
 // reportClocks sets WrongClocks.
 func (t *timekeeper) reportClocks(clocks map[string]origin, median origin) {
-	wrong := map[slotmap.NodeID]float64{}
+	wrong := secondsAhead{}
 	for id, clock := range clocks {
 		if !clock.agrees(median) {
 			wrong[slotmap.NodeOf(id)] = float64(clock-median) / 1000

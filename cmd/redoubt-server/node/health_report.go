@@ -58,8 +58,9 @@ func (mo *monitor) state() *health.Report {
 	m, saves := n.topology.Map(), n.inspector.Persistence()
 	r := &health.Report{
 		ID: n.topology.Self(), Version: config.Version, Level: m.Level, MapVersion: m.Version,
-		Time: time.UnixMilli(n.Deps.Clock()).UTC(), UptimeSeconds: int64(time.Since(mo.started).Seconds()),
-		Replicas: mo.replicas(m), NotReady: mo.whyNotReady(m), Migrations: mo.migrations(m),
+		Time:          time.UnixMilli(n.Deps.Clock()).UTC(),
+		UptimeSeconds: int64(time.Since(mo.started).Seconds()),
+		Replicas:      mo.replicas(m), NotReady: mo.whyNotReady(m), Migrations: mo.migrations(m),
 		Disk: health.Disk{
 			FreeBytes: max(n.FreeSpace(), 0), LogBytes: saves.LogBytes, Full: saves.DiskFull,
 			SnapshotFailed: saves.LastSaveFailed, SetAsideStores: saves.SetAsideStores,
@@ -109,7 +110,11 @@ func (mo *monitor) replicas(m *slotmap.Map) []health.Replica {
 		}
 	}
 	if g := m.Group(own); g != nil && n.shard.Member() == nil {
-		all = append(all, health.Replica{Kind: health.KindData, Group: own, Advice: recovery.Advice(m, g)})
+		closed := health.Replica{Kind: health.KindData, Group: own}
+		if g.Recovery != nil {
+			closed.Advice = recovery.Advice(m, g)
+		}
+		all = append(all, closed)
 	}
 	return all
 }
@@ -144,7 +149,9 @@ func (mo *monitor) dataReplica(m *slotmap.Map, g *shardgroup.Group) health.Repli
 	default:
 		r.Pending = pending
 	}
-	if advice, ok := strings.CutPrefix(r.Pending, noLeader); ok {
+	// The finding has the usual advice for a lost majority, and redoubt-cluster recover follows it.
+	advice, leaderless := strings.CutPrefix(r.Pending, noLeader)
+	if leaderless && advice != ": "+recovery.Advice(m, m.Group(g.ID())) {
 		r.Advice = strings.TrimLeft(advice, ":, ")
 	}
 	return r

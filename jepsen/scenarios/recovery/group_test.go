@@ -147,7 +147,7 @@ func TestRecoverAdvisesAndRefuses(t *testing.T) {
 		other := c.AllBut(g.master, g.replica, g.witness, (g.witness+3)%6)[0]
 		pending("CLUSTER RECOVER PREPARE LOST")
 		simtest.Await(t, "the log's advice", func() bool {
-			return bytes.Contains(logs.All(), []byte("CLUSTER RECOVER PREPARE LOST"))
+			return bytes.Contains(logs.All(), []byte("redoubt-cluster recover --addr "+c.Addr(g.replica)))
 		})
 		mustFail(t, prepare(other, lost...), "send node "+string(c.ID(g.replica)))
 		mustFail(t, prepare(g.replica), "name them after LOST")

@@ -113,6 +113,8 @@ var rules = []Rule{
 func Rules() []Rule { return slices.Clone(rules) }
 
 // rank is the place of one of this package's codes in Rules.
-func (c Code) rank() int { return slices.IndexFunc(rules, func(r Rule) bool { return r.Code == c }) }
+func (c Code) rank() int {
+	return slices.IndexFunc(rules, func(r Rule) bool { return r.Code == c })
+}
 
 func (c Code) rule() Rule { return rules[c.rank()] }

@@ -144,7 +144,7 @@ func layoutCases() []judgeCase {
 		{name: "a single node", masters: 1, layout: "a", verdict: Degraded, codes: "no-spare-node",
 			says: "add --addr a:7000 NEW-HOST:PORT --replica-of a:7000"},
 		{name: "no witness", masters: 1, layout: "a b", verdict: Degraded, codes: "no-spare-node",
-			says: "Add a third node"},
+			says: "third node. redoubt-cluster add --addr a:7000 NEW-HOST:PORT --replica-of a:7000"},
 		{name: "no replicas", masters: 3, layout: "a b c", verdict: Degraded, codes: "no-spare-node"},
 		{name: "two machines", masters: 1, layout: "a b a", verdict: Degraded,
 			codes: "no-spare-machine", says: "the group of a:7000 (machine a)"},
@@ -162,6 +162,9 @@ func outageCases() []judgeCase {
 	return []judgeCase{
 		{name: "a replica is dead", masters: 1, layout: "a b c", happens: func(w *world) { w.kill(2) },
 			verdict: Degraded, codes: "node-down no-spare-node", says: "No answer from c:7002",
+			unsettled: true},
+		{name: "placement is no advice while a node is down", masters: 1, layout: "a a a b c d",
+			happens: func(w *world) { w.kill(5) }, verdict: Degraded, codes: "node-down",
 			unsettled: true},
 		{name: "two of three machines are dead", masters: 1, layout: "a b c", happens: twoOfThree,
 			verdict: Down, codes: "slots-down no-metadata-leader node-down", slotsDown: 16384,

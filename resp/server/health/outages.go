@@ -113,7 +113,8 @@ func (j *judge) findUnassigned() {
 	case slotmap.SlotCount:
 		j.add(Finding{
 			Code: SlotsUnassigned, Text: "No slot has an owner",
-			Next: "Create the cluster, or add this node to one", Command: j.command("create", "HOST:PORT..."),
+			Next:    "Create the cluster, or add this node to one",
+			Command: j.command("create", "HOST:PORT..."),
 		})
 	default:
 		j.add(Finding{
@@ -229,7 +230,7 @@ func (j *judge) findWeakGroups() {
 }
 
 func (j *judge) findCrowded(groups []string, machines int) {
-	if len(groups) == 0 {
+	if len(groups) == 0 || len(j.Silent) > 0 { // votes have moved away from the nodes that are down
 		return
 	}
 	f := Finding{
@@ -238,7 +239,7 @@ func (j *judge) findCrowded(groups []string, machines int) {
 		Command: j.command("replace", "OLD-HOST:PORT", "NEW-HOST:PORT"),
 	}
 	if machines == 2 {
-		f.Next, f.Command = "Add a node on a third machine", j.command("add", "NEW-HOST:PORT")
+		f.Next = "Replace a member there by a node on a third machine"
 	}
 	j.add(f)
 }
@@ -259,7 +260,8 @@ func (j *judge) findNoSpare(groups []*Group) {
 		f.Next = "Add a replica"
 		f.Command = j.command("add", "NEW-HOST:PORT", "--replica-of", j.addr(g.Leader))
 	case len(j.s.Nodes) < 3:
-		f.Next, f.Command = "Add a third node", j.command("add", "NEW-HOST:PORT")
+		f.Next = "Add a third node"
+		f.Command = j.command("add", "NEW-HOST:PORT", "--replica-of", j.addr(j.master(&j.s.Groups[0])))
 	default:
 		f.Next, f.Command = "Wait until all members have their votes", j.command("wait")
 	}

@@ -77,7 +77,7 @@ type Node struct {
 	ID       slotmap.NodeID  `json:"id"`
 	Addr     string          `json:"addr"`               // HOST:PORT for clients
 	TLSAddr  string          `json:"tls_addr,omitempty"` // the same with its TLS port, if it has one
-	BusPort  int             `json:"bus_port"`           // at the host of Addr; CLUSTER MEET takes all three
+	BusPort  int             `json:"bus_port"`           // at the host of Addr
 	Hostname string          `json:"hostname,omitempty"`
 	Machine  string          `json:"machine"` // the host of Addr
 	Zone     string          `json:"zone,omitempty"`
