@@ -113,9 +113,7 @@ func (c *Cluster) ping(ctx context.Context, port int) error {
 // awaitRunning waits until the process of a node answers, or has ended: it may be starting, or
 // stopping. It reports whether there is such a process.
 func (c *Cluster) awaitRunning(ctx context.Context, port int) (runs bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Wait)
-	defer cancel()
-	err = access.Poll(ctx, func() error {
+	err = c.poll(ctx, func() error {
 		pid := c.running(port)
 		if runs = pid != 0; !runs {
 			return nil

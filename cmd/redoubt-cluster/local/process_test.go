@@ -15,10 +15,26 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/form"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 )
+
+// create stands in for that of package operate, which imports this one.
+func create(ctx context.Context, a *access.Access, masters int, wait time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	plan := form.Plan{Nodes: len(a.Addrs), Masters: masters,
+		Call: func(i int, words ...string) (string, error) {
+			reply, err := a.Call(ctx, a.Addrs[i], words...)
+			return reply.String(), err
+		},
+		Address: func(i int) []string { return strings.Split(a.Addrs[i], ":") },
+		Await:   func(_ int, f func() error) error { return access.Poll(ctx, f) },
+	}
+	return plan.Make()
+}
 
 // TestProcesses has what needs real nodes, and cannot be set up from the command line.
 func TestProcesses(t *testing.T) {
@@ -46,7 +62,7 @@ func TestProcesses(t *testing.T) {
 		for _, port := range []int{second, second + busOffset, second + 3*c.offset} {
 			l, err := net.Listen("tcp", addrOf(port))
 			must(t, err)
-			err = c.up(t.Context(), false)
+			err = c.up(t.Context(), create, false)
 			l.Close()
 			if err == nil || !strings.Contains(err.Error(), strconv.Itoa(port)) {
 				t.Errorf("port %d: %v", port, err)
@@ -58,14 +74,15 @@ func TestProcesses(t *testing.T) {
 	})
 	t.Run("Ctrl-C while the cluster is formed", func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
-		go func() {
-			proc.Until(c.Wait, func() bool { _, err := os.Stat(c.portsFile()); return err == nil })
+		interrupted := func(ctx context.Context, a *access.Access, n int, wait time.Duration) error {
 			interrupt()
-		}()
-		if err := c.up(ctx, false); !errors.Is(err, context.Canceled) {
+			return create(ctx, a, n, wait)
+		}
+		if err := c.up(ctx, interrupted, false); !errors.Is(err, context.Canceled) ||
+			!strings.Contains(err.Error(), "the cluster is formed") {
 			t.Errorf("up: %v", err)
 		}
-		must(t, c.up(t.Context(), false))
+		must(t, c.up(t.Context(), create, false))
 	})
 	t.Run("a node runs, and still reads its files", func(t *testing.T) {
 		must(t, c.stopAll(t.Context(), []int{second}))
@@ -74,7 +91,7 @@ func TestProcesses(t *testing.T) {
 			t.Error("down would not find the process")
 		}
 		time.AfterFunc(2*time.Second, goOn) // long enough for the node to be marked as failed
-		must(t, c.up(t.Context(), false))
+		must(t, c.up(t.Context(), create, false))
 		all, err := c.members(t.Context())
 		if err != nil || slices.ContainsFunc(all, func(m access.Member) bool { return m.Failed }) {
 			t.Errorf("after up: %+v, %v", all, err)
@@ -83,7 +100,7 @@ func TestProcesses(t *testing.T) {
 	t.Run("an old pid file names another node", func(t *testing.T) {
 		must(t, c.stopAll(t.Context(), []int{second}))
 		must(t, os.WriteFile(c.file(second, ".pid"), fmt.Append(nil, c.running(first)), 0o644))
-		must(t, c.up(t.Context(), false))
+		must(t, c.up(t.Context(), create, false))
 	})
 }
 

@@ -106,8 +106,6 @@ func (c *Cluster) up(ctx context.Context, create Create, sized bool) error {
 	if err := c.saveDirectives(started > 0); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.Wait)
-	defer cancel()
 	formed, err := c.isFormed(ctx)
 	if err == nil && !formed {
 		err = c.form(ctx, create)
@@ -119,11 +117,18 @@ func (c *Cluster) up(ctx context.Context, create Create, sized bool) error {
 		fmt.Printf("%s has a cluster of %d nodes already: `add` and `remove` change that\n",
 			c.dir, len(c.ports))
 	}
-	if err := access.Poll(ctx, func() error { return c.checkOK(ctx) }); err != nil {
+	if err := c.poll(ctx, func() error { return c.checkOK(ctx) }); err != nil {
 		return err
 	}
 	c.printWays(ctx)
 	return nil
+}
+
+// poll repeats f until it succeeds, for at most c.Wait.
+func (c *Cluster) poll(ctx context.Context, f func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, c.Wait)
+	defer cancel()
+	return access.Poll(ctx, f)
 }
 
 // call runs one command on a node.
@@ -138,7 +143,7 @@ func (c *Cluster) isFormed(ctx context.Context) (bool, error) {
 	var alone, joined []int // ports
 	var info string
 	for _, port := range c.ports {
-		if err := access.Poll(ctx, func() (err error) { // the node may still be loading
+		if err := c.poll(ctx, func() (err error) { // the node may still be loading
 			info, err = c.call(ctx, port, "CLUSTER", "INFO")
 			return err
 		}); err != nil {
@@ -255,7 +260,8 @@ func (c *Cluster) printWays(ctx context.Context) {
 // commandLine returns the line that runs another command on this cluster.
 func (c *Cluster) commandLine(command string) string {
 	words := []string{os.Args[0], command}
-	if absolute(defaultDir) != c.dir || c.base != access.DefaultPort {
+	if absolute(defaultDir) != c.dir || c.base != access.DefaultPort ||
+		os.Getenv(access.AddrVariable) != "" {
 		words = append(words, "-port", strconv.Itoa(c.base), "-dir", c.dir)
 	} else if command == "down" && os.Getenv("MAKELEVEL") != "" { // `make up` has called us
 		return "make down"

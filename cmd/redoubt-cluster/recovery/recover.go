@@ -469,7 +469,8 @@ func (r *recovery) printBackup() {
 		return
 	}
 	slots := slotmap.FormatRanges(r.backup)
-	fmt.Printf("Slots %s need a backup. Give all its files, and the flags for password and TLS:\n"+
-		"  redoubt-cluster import FILE... --keep --slots %s --addr %s\n",
-		slots, slots, r.entry)
+	flags := fmt.Sprintf("--keep --slots %s --addr %s", slots, r.entry)
+	fmt.Printf("Slots %s need a backup. Load one, with the flags for password and TLS:\n"+
+		"  redoubt-cluster restore DIRECTORY %s\nor from RDB files, all at once:\n"+
+		"  redoubt-cluster import FILE... %[2]s\n", slots, flags)
 }

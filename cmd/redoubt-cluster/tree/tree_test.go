@@ -83,7 +83,7 @@ func TestShownCommandLines(t *testing.T) {
 		texts[page] = string(text)
 	}
 	for _, c := range Root().Commands {
-		_, examples, _ := strings.Cut(c.Description, "Examples:")
+		_, examples, _ := strings.Cut(c.Description, "\nExample")
 		if texts[c.Name] = examples; !strings.Contains(examples, Program+" "+c.Name) {
 			t.Errorf("the help of %s has no example", c.Name)
 		}
@@ -107,7 +107,7 @@ func TestUsageErrors(t *testing.T) {
 		"--addr a:1 status":  "the command comes first",
 		"down -nonsense":     "not defined: -nonsense: redoubt-cluster down -h",
 		"down now":           `no use for "now"`,
-		"wait --timeout 5":   "--timeout",
+		"wait --timeout 5":   "missing unit",
 		"wait --timout 5s":   "did you mean --timeout?",
 		"wait h":             `no use for "h"`,
 		"up --maxmemory 1gb": "stand behind --",
