@@ -19,6 +19,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/resp/server/health"
 )
@@ -30,20 +31,6 @@ const (
 	password = "secret"
 	patience = time.Minute
 )
-
-var (
-	buildDir    string
-	buildServer = sync.OnceValues(func() (string, error) { return proc.Build(buildDir) })
-)
-
-func TestMain(m *testing.M) {
-	var err error
-	if buildDir, err = os.MkdirTemp("", "operate"); err != nil {
-		panic(err)
-	}
-	defer os.RemoveAll(buildDir)
-	m.Run()
-}
 
 // fleet is the processes of one test.
 type fleet struct {
@@ -59,10 +46,7 @@ func newFleet(t *testing.T, nodes string) *fleet {
 	} else {
 		l.Close()
 	}
-	server, err := buildServer()
-	if err != nil {
-		t.Fatal(err)
-	}
+	server := tier.Server(t, proc.Build)
 	ports, err := proc.New(server, t.TempDir(), 3)
 	if err != nil {
 		t.Fatal(err)

@@ -261,8 +261,9 @@ func drainCommand(in *invocation) *cli.Command {
 		Description: `Moves all slots of a master to the other masters, while they are served. The
 master stays in the cluster, and gets slots with the next rebalance.` + repeatHelp + nodeHelp + `
 
-Example:
-  redoubt-cluster drain --addr db1:7000 db4:7000`,
+Examples:
+  redoubt-cluster drain --addr db1:7000 db4:7000
+  redoubt-cluster drain 7002`,
 		Flags:        in.local.Flags("wait"),
 		ArgValidator: oneNode,
 		Action: func(ctx context.Context, cmd *cli.Command) error {

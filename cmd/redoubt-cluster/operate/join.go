@@ -246,8 +246,8 @@ func (o *Operator) meet(ctx context.Context, contact *candidate, all []*candidat
 					return fmt.Errorf("the node at %s cannot join: %w", c.addr, err)
 				}
 			}
-			return waiting("the node at %s is joining; it and the others have to reach each other "+
-				"at their bus ports, as %s and %s", c.addr, net.JoinHostPort(c.host, c.busPort),
+			return waiting("%s is joining, for which the bus ports %s and %s have to be "+
+				"reachable", c.addr, net.JoinHostPort(c.host, c.busPort),
 				net.JoinHostPort(contact.host, contact.busPort))
 		})
 		if err != nil {

@@ -134,7 +134,7 @@ func waiting(format string, args ...any) error {
 }
 
 // errSent is returned by a step whose command has succeeded. The next survey shows the result.
-var errSent = pending{text: "the cluster has yet to show a change that it has confirmed"}
+var errSent = pending{text: "waiting for all nodes to learn of the change"}
 
 // send sends a node a command that may be repeated. Most errors pass, as when a leader changes or
 // a node has an older map, so they count as pending.
@@ -146,7 +146,7 @@ func (o *Operator) send(ctx context.Context, n *health.Node, words ...string) er
 	case isLasting(err):
 		return fmt.Errorf("the node at %s: %w", o.addr(n), err)
 	}
-	return waiting("the node at %s: %v", o.addr(n), err)
+	return waiting("not yet done at %s: %v", o.addr(n), err)
 }
 
 // isLasting reports whether an error comes again at each try, whatever the cluster does.

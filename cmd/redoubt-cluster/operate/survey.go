@@ -121,11 +121,11 @@ func checkLeaders(s *health.Survey) (election error) {
 // checkSettled waits until every group has all its votes, and every node has the observer's map.
 func checkSettled(s *health.Survey) error {
 	if !s.Settled {
-		return waiting("%s", strings.Join(s.Unsettled, "; "))
+		return waiting("not settled yet: %s", strings.Join(s.Unsettled, "; "))
 	}
 	for _, n := range s.Nodes {
 		if n.Report != nil && n.Report.MapVersion < s.MapVersion {
-			return waiting("the node at %s has an old map", n.Addr)
+			return waiting("waiting for %s to get the newest map", n.Addr)
 		}
 	}
 	return nil
