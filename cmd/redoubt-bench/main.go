@@ -81,6 +81,8 @@ func modes() []mode {
 			summary: "requests a second, CPU time and p99 of three masters with a replica each"},
 		{name: "standalone", run: (*bench).standalone, choices: patternIDs(), rounds: true,
 			summary: "the standalone port beside the cluster port, and twemproxy if it is installed"},
+		{name: "metrics", run: (*bench).metrics, choices: patternIDs(), rounds: true, noRedis: true,
+			summary: "requests a second with a scrape of /metrics each second, and without http-port"},
 		{name: "groups", run: (*bench).groups, choices: ids(workloads()),
 			summary: "requests a second and CPU time, from one to eight groups"},
 		{name: "families", run: (*bench).families, choices: ids(familyWorkloads()), rounds: true,

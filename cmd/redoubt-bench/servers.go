@@ -28,6 +28,7 @@ type shape struct {
 	empty             int  // so many masters, the last ones, have no slots
 	cluster           bool // the nodes speak CLUSTER; those of Redoubt always do
 	standalone        bool // they open their standalone ports
+	http              bool // they open http-port
 
 	redisArgs, redoubtArgs []string // further ones for each node
 }
@@ -98,7 +99,7 @@ func (b *bench) start(ctx context.Context, sys system, s shape) (*servers, error
 	if v.Cluster, err = proc.New(sys.path, dir, s.masters*(1+s.replicas), args...); err != nil {
 		return nil, errors.Join(err, os.Remove(dir))
 	}
-	v.Grouped, v.Standalone = true, s.standalone
+	v.Grouped, v.Standalone, v.HTTP = true, s.standalone, s.http
 	if err := v.launch(ctx); err != nil {
 		v.remove()
 		return nil, fmt.Errorf("starting %v: %w", v, err)

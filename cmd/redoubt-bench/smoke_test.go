@@ -71,3 +71,18 @@ func TestStandaloneOfRealServers(t *testing.T) {
 		}
 	}
 }
+
+// TestMetricsOfRealServers measures with scrapes and without.
+func TestMetricsOfRealServers(t *testing.T) {
+	args := []string{"-what", "metrics", "-only", "get50", "-rounds", "1", "-n", "0.001",
+		"-dir", t.TempDir(), "-redoubt", tier.Server(t, proc.Build),
+		"--", "--cluster-node-timeout", "5000"}
+	var out bytes.Buffer
+	if err := run(t.Context(), args, &out, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	if strings.Count(out.String(), "scraped each second / without http-port") != 2 ||
+		strings.Contains(out.String(), "| 0 |") {
+		t.Errorf("the tables are\n%s", &out)
+	}
+}
