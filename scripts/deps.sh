@@ -12,7 +12,7 @@ want tclsh tcl
 [ "$(uname)" != Linux ] || [ -x /usr/sbin/nft ] || want nft nftables
 [ "$(uname)" != Linux ] || [ -x /usr/sbin/mkfs.ext4 ] || want mkfs.ext4 e2fsprogs
 # The test of the packages.
-[ "$(uname)" != Linux ] || { want systemctl systemd; want man man-db; want rpm rpm; }
+[ "$(uname)" != Linux ] || { want systemctl systemd; want man man-db; want rpm rpm; want curl curl; }
 for module in redis celery rq; do
   /usr/bin/python3 -c "import $module" 2>/dev/null || packages="$packages python3-$module"
 done

@@ -23,7 +23,7 @@ const debName = "redoubt_" + config.Version + "_" + runtime.GOARCH + ".deb"
 // TestPackage runs make dist for this machine, and uses what comes out.
 func TestPackage(t *testing.T) {
 	needLab(t)
-	tier.Need(t, "make", "dpkg", "systemctl", "man", "rpm", "redis-cli")
+	tier.Need(t, "make", "dpkg", "systemctl", "man", "rpm", "redis-cli", "curl")
 	ownCgroup(t)
 	if !proc.OwnNetwork() {
 		dist := t.TempDir()

@@ -13,7 +13,12 @@ import (
 // walkHosts are the machines of docs/operations.md: three, and the one that replaces the third.
 var walkHosts = []string{"192.0.2.11", "192.0.2.12", "192.0.2.13", "192.0.2.14"}
 
-const dead, spare = 2, 3 // in walkHosts
+const (
+	dead, spare = 2, 3 // in walkHosts
+
+	walkPassword = "secret"
+	walkExport   = "export REDISCLI_AUTH=" + walkPassword // the page asks for it in every shell
+)
 
 var (
 	commandBlock = regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```")
@@ -30,9 +35,10 @@ type step struct {
 // with "# on" names the machines of the commands after it. Blocks of a named language are no
 // commands.
 func readWalk(t *testing.T) (steps []step) {
-	section := strings.Split(readFile(t, checkout, "docs/operations.md"), "\n## ")[1]
+	sections := strings.Split(readFile(t, checkout, "docs/operations.md"), "\n## ")
+	contains(t, sections[0], walkExport)
 	on := []int{0}
-	for _, block := range commandBlock.FindAllStringSubmatch(section, -1) {
+	for _, block := range commandBlock.FindAllStringSubmatch(sections[1], -1) {
 		if block[1] != "" {
 			continue
 		}
@@ -60,7 +66,6 @@ func readWalk(t *testing.T) (steps []step) {
 type walker struct {
 	*lab
 	machines []*system
-	exports  string // the manual's export lines so far, which hold on all machines
 }
 
 // walk does what the first section of docs/operations.md says, from the package to a restored
@@ -77,7 +82,7 @@ func walk(t *testing.T, l *lab) {
 			done = append(done, "death")
 			w.machines[dead].stop(syscall.SIGKILL)
 			w.machines[0].await(w.status(), 1)
-			checkKeys(t, l.at(0, 7100), w.password())
+			checkKeys(t, l.at(0, 7100), walkPassword)
 		}
 		w.play(s)
 		tool := toolCommand.FindStringSubmatch(s.command)
@@ -87,17 +92,17 @@ func walk(t *testing.T, l *lab) {
 		done = append(done, tool[1])
 		// Each command leaves a healthy cluster behind: nobody has to wait.
 		w.machines[0].run(w.status())
-		checkWatched(t, l.at(1, 7300), w.password())
+		checkWatched(t, l.at(1, 7300), walkPassword)
 		switch {
 		case len(done) == 1:
-			writeKeys(t, l.at(0, 7100), w.password())
+			writeKeys(t, l.at(0, 7100), walkPassword)
 		case tool[1] == "create":
-			size, err := ask(l.at(0, 7100), w.password(), []string{"DBSIZE"})
+			size, err := ask(l.at(0, 7100), walkPassword, []string{"DBSIZE"})
 			if err != nil || size[0] != "0" {
 				t.Fatalf("the cluster was not destroyed: it has %v keys, %v", size, err)
 			}
 		default:
-			checkKeys(t, l.at(spare, 7100), w.password())
+			checkKeys(t, l.at(spare, 7100), walkPassword)
 		}
 	}
 	want := []string{"create", "death", "replace", "backup", "create", "restore"}
@@ -112,15 +117,11 @@ func walk(t *testing.T, l *lab) {
 
 // play runs a command on its machines at the same time.
 func (w *walker) play(s step) {
-	if strings.HasPrefix(s.command, "export ") {
-		w.exports += w.here(s.command) + "\n"
-		return
-	}
 	var all sync.WaitGroup
 	for _, i := range s.on {
 		all.Go(func() {
-			out, status := w.machines[i].try(w.exports + w.here(s.command))
-			w.t.Logf("%s# %s\n%s", walkHosts[i], s.command, out)
+			out, status := w.machines[i].try(walkExport + "\n" + w.here(s.command))
+			w.t.Logf("%s# %s\n%s", walkHosts[i], s.command, tail(out))
 			if status != 0 {
 				w.t.Errorf("that has ended with %d", status)
 			}
@@ -138,9 +139,5 @@ func (w *walker) here(command string) string {
 }
 
 func (w *walker) status() string {
-	return w.exports + "redoubt-cluster status --addr " + w.at(0, 7000)
-}
-
-func (w *walker) password() string {
-	return w.machines[0].run(w.exports + `echo "$REDISCLI_AUTH"`)
+	return walkExport + "\n" + "redoubt-cluster status --addr " + w.at(0, 7000)
 }
