@@ -82,7 +82,7 @@ func playCompose(t *testing.T, l *lab) {
 		for i, name := range nodes {
 			running = append(running, l.run(i, m, containers[name]))
 		}
-		l.runUntilDone(len(nodes), m, containers["create"])
+		l.runUntil(0, len(nodes), m, containers["create"])
 		published = map[string]string{}
 		for i, name := range nodes {
 			for _, ports := range file.Services[name].Ports {

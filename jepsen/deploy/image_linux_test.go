@@ -120,11 +120,11 @@ func (l *lab) run(i int, m *image, c container) *system {
 		c.env, m.entrypoint, c.args)...)
 }
 
-// runUntilDone runs a container again and again until it succeeds, as restart policies do.
-func (l *lab) runUntilDone(i int, m *image, c container) {
+// runUntil runs a container again and again until it ends with a status, as restart policies do.
+func (l *lab) runUntil(status, i int, m *image, c container) {
 	l.t.Helper()
 	eventually(l.t, func() error {
-		if s := l.run(i, m, c); s.wait() != 0 {
+		if s := l.run(i, m, c); s.wait() != status {
 			return fmt.Errorf("%v: %s", c.args, s.output())
 		}
 		return nil

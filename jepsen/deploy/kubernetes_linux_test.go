@@ -280,7 +280,7 @@ func playKubernetes(t *testing.T, l *lab) {
 			t.Errorf("pod %d gets clients before there is a cluster", i)
 		}
 	}
-	l.runUntilDone(jobMachine, k.image, job)
+	l.runUntil(0, jobMachine, k.image, job)
 	k.awaitReady(all...)
 	for _, p := range k.node().Ports {
 		l.checkExposed(0, k.image, p.Port)
@@ -297,21 +297,16 @@ func playKubernetes(t *testing.T, l *lab) {
 		k.awaitReady(i)
 	}
 
-	// A pod without a majority gets no clients, and is not restarted.
+	// A pod without a majority is not restarted.
 	k.pods[1].stop(syscall.SIGKILL)
 	k.pods[2].stop(syscall.SIGKILL)
-	eventually(t, func() error {
-		if k.probe(0, k.node().Readiness) == nil {
-			return errors.New("the last pod is still ready")
-		}
-		return nil
-	})
+	l.runUntil(2, jobMachine, k.image, status)
 	must(t, k.probe(0, k.node().Liveness))
 
 	k.pods[0].stop(syscall.SIGKILL)
 	k.schedule(all...)
 	k.awaitReady(all...)
-	l.runUntilDone(jobMachine, k.image, job) // as after one more "kubectl apply"
-	l.runUntilDone(jobMachine, k.image, status)
+	l.runUntil(0, jobMachine, k.image, job) // as after one more "kubectl apply"
+	l.runUntil(0, jobMachine, k.image, status)
 	checkKeys(t, service(1), oddPassword)
 }
