@@ -27,7 +27,7 @@ done
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 files=$work/files
-mkdir -p "$dist" "$work/out" "$work/scripts" "$files"/{bin,completion,doc/deploy,etc,man,systemd}
+mkdir -p "$dist" "$work/out" "$work/scripts" "$files"/{bin,completion,doc,etc,man,systemd}
 dist=$(cd "$dist" && pwd)
 
 # What is the same on all platforms.
@@ -42,7 +42,8 @@ go run -trimpath ./cmd/redoubt-cluster/manual >"$files/man/redoubt-cluster.1"
 cp deploy/package/redoubt-server.1 "$files/man"
 gzip -9n "$files"/man/*
 cp -R README.md CHANGELOG.md docs "$files/doc"
-cp -R deploy/{grafana,kubernetes,prometheus} "$files/doc/deploy"
+cp -R deploy "$files/doc"
+rm -r "$files"/doc/deploy/{docker,package} # these need the source
 find "$files/doc" -name '*.go' -delete
 # The programs contain Go's library and other modules, whose licences ask to be passed on.
 {

@@ -4,7 +4,7 @@ name: redoubt
 version: ${VERSION}
 arch: ${ARCH}
 section: database
-maintainer: The Redoubt maintainers
+maintainer: The Redoubt maintainers <maintainers@redoubt.invalid>
 homepage: https://github.com/redoubtdb/redoubt
 license: Apache-2.0
 description: |-
