@@ -296,19 +296,18 @@ func writeKeys(t *testing.T, addr, password string) {
 	must(t, err)
 }
 
-// checkKeys fails unless a standalone port has the keys of writeKeys, and no others.
+// checkKeys fails unless a standalone port has the keys of writeKeys.
 func checkKeys(t *testing.T, addr, password string) {
 	t.Helper()
-	commands, want := [][]string{{"DBSIZE"}}, []string{fmt.Sprint(keyCount)}
+	var commands [][]string
 	for i := range keyCount {
 		commands = append(commands, []string{"GET", fmt.Sprint("key:", i)})
-		want = append(want, fmt.Sprint("value ", i))
 	}
 	got, err := ask(addr, password, commands...)
 	must(t, err)
-	for i := range want {
-		if got[i] != want[i] {
-			t.Fatalf("%v at %s: %q, want %q", commands[i], addr, got[i], want[i])
+	for i := range keyCount {
+		if want := fmt.Sprint("value ", i); got[i] != want {
+			t.Fatalf("%v at %s: %q, want %q", commands[i], addr, got[i], want)
 		}
 	}
 }

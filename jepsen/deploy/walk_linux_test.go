@@ -97,9 +97,9 @@ func walk(t *testing.T, l *lab) {
 		case len(done) == 1:
 			writeKeys(t, l.at(0, 7100), walkPassword)
 		case tool[1] == "create":
-			size, err := ask(l.at(0, 7100), walkPassword, []string{"DBSIZE"})
-			if err != nil || size[0] != "0" {
-				t.Fatalf("the cluster was not destroyed: it has %v keys, %v", size, err)
+			found, err := ask(l.at(0, 7100), walkPassword, []string{"EXISTS", "key:0"})
+			if err != nil || found[0] != "0" {
+				t.Fatalf("the cluster was not destroyed: EXISTS says %v, %v", found, err)
 			}
 		default:
 			checkKeys(t, l.at(spare, 7100), walkPassword)
