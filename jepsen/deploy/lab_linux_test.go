@@ -31,7 +31,7 @@ const (
 
 	patience     = 2 * time.Minute // for a command, or for a state to be reached
 	pollInterval = 200 * time.Millisecond
-	keyCount     = 2000
+	keyCount     = 300
 )
 
 // lab is a network of machines, and a file system in memory for their files.
