@@ -15,8 +15,8 @@ import (
 
 // How a survey is found. Any node can give one, so the command should not depend on a single node.
 //
-//  1. The named nodes are asked, and after them those that earlier surveys have listed. The next one
-//     is asked as soon as one fails, or is slow. The first answer counts.
+//  1. The named nodes are asked, and after them those that earlier surveys have listed. The next
+//     one is asked as soon as one fails, or is slow. The first answer counts.
 //  2. A node of release 0.2.0, or one that has just started, has no survey, but lists other nodes.
 //  3. A node that is cut off sees a cluster that is down. So if the answer is that bad, the nodes
 //     that it misses are asked too, and the view with more nodes counts.

@@ -53,9 +53,9 @@ func category(name string, commands ...*cli.Command) []*cli.Command {
 	return commands
 }
 
-const description = `A command means the cluster of the node that --addr or $REDOUBT_ADDR names. Without
-either it means the local cluster of "up". User, password and TLS are given as to redis-cli.
-Flags have one dash or two, and stand anywhere behind the command.
+const description = `A command means the cluster of the node that --addr or $REDOUBT_ADDR names.
+Without either it means the local cluster of "up". User, password and TLS are
+given as to redis-cli. Flags have one dash or two, and follow the command.
 
 Work that takes long can be interrupted with Ctrl-C, and repeated.`
 
