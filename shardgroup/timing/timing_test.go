@@ -16,7 +16,8 @@ func TestHistogram(t *testing.T) {
 		t.Errorf("%d durations of %v in all", c.Count, c.Sum)
 	}
 	at := slices.Index(Bounds(), ms)
-	got := []uint64{c.Within[0], c.Within[at-1], c.Within[at], c.Within[at+1], c.Within[len(bounds)-1]}
+	w := c.Within
+	got := []uint64{w[0], w[at-1], w[at], w[at+1], w[len(bounds)-1]}
 	if want := []uint64{1, 1, 2, 3, 3}; !slices.Equal(got, want) {
 		t.Errorf("the buckets have %v, want %v", got, want)
 	}

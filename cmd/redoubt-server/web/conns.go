@@ -56,7 +56,8 @@ func (c *conns) closeOldest() {
 func (c *conns) remove(conn net.Conn) bool {
 	before := len(c.strangers) + len(c.admitted)
 	same := func(o net.Conn) bool { return o == conn }
-	c.strangers, c.admitted = slices.DeleteFunc(c.strangers, same), slices.DeleteFunc(c.admitted, same)
+	c.strangers = slices.DeleteFunc(c.strangers, same)
+	c.admitted = slices.DeleteFunc(c.admitted, same)
 	return len(c.strangers)+len(c.admitted) < before
 }
 

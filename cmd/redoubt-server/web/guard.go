@@ -95,12 +95,14 @@ func isOwnName(host string, local net.Addr, cfg *config.Config) bool {
 	machine, _ := os.Hostname()
 	announced := cfg.Cluster.Announce
 	own := append([]string{machine, announced.Host, announced.Hostname}, cfg.Network.Bind...)
-	is := func(o string) bool { return o != "" && strings.EqualFold(strings.TrimPrefix(o, "-"), name) }
+	is := func(o string) bool {
+		return o != "" && strings.EqualFold(strings.TrimPrefix(o, "-"), name)
+	}
 	if slices.ContainsFunc(own, is) {
 		return true
 	}
 	// Containers have names that cannot be registered in the public DNS. A neighbour on the network
-	// can claim one, but gains by that only where he cannot connect himself.
+	// can claim one, but gains by that only where it cannot connect itself.
 	tcp, _ := local.(*net.TCPAddr)
 	private := !strings.Contains(name, ".") ||
 		strings.HasSuffix(name, ".local") || strings.HasSuffix(name, ".internal")
