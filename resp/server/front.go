@@ -35,6 +35,9 @@ type front struct {
 	// writes of the pipeline have run.
 	pure bool
 
+	// whileLoading says that it gets no LOADING, though its spec, which is Redis', lacks that flag.
+	whileLoading bool
+
 	// quick says that run is short and never blocks, so it needs no yieldLoop.
 	quick bool
 
@@ -254,7 +257,7 @@ func clusterCommands() []front {
 	}
 	subs = append(subs, backupCommand(), helpFront("cluster", "5.0.0", cluster.Help()...))
 	for i := range subs {
-		subs[i].standalone = refuse(errNoCluster)
+		subs[i].standalone, subs[i].whileLoading = refuse(errNoCluster), true
 	}
 	return family(container, subs...)
 }

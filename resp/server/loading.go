@@ -32,7 +32,8 @@ func passLoading(c *Conn, q *call) string {
 	case stage == Loaded:
 		return ""
 	case stage == Starting && q.spec.Flags.Has(command.Admin):
-	case q.spec.Flags.Has(command.Loading), q.spec.Container == "cluster", !s.loads(c.standalone):
+	case q.spec.Flags.Has(command.Loading), q.front != nil && q.front.whileLoading,
+		!s.loads(c.standalone):
 		return ""
 	case q.slot != fsm.NoSlot && !c.standalone:
 		if text := s.masterElsewhere(uint16(q.slot), c.asker()); text != "" {
