@@ -309,7 +309,9 @@ func toNewGroups(s *health.Survey, ids []slotmap.NodeID) spread {
 	}
 	weights := map[slotmap.GroupID]float64{}
 	for _, g := range s.Groups {
-		if !isNew[g.ID] && !hasOrGetsSlots(s, &g) {
+		if isNew[g.ID] {
+			weights[g.ID] = 1 // or it would be left out while it elects a leader
+		} else if !hasOrGetsSlots(s, &g) {
 			weights[g.ID] = 0
 		}
 	}
