@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -33,11 +34,18 @@ const (
 	idleLimit     = 5 * time.Minute // between two reads of the client
 )
 
-// Errors that no further attempt is going to mend.
-var (
-	errLevel = errors.New("a backup needs release 0.3.0 on all nodes: finish the upgrade first. " +
+// finalError is an error after which no further attempt is made.
+type finalError string
+
+const codeFinal = "final" // its code on the bus
+
+func (e finalError) Error() string { return string(e) }
+func (e finalError) Code() string  { return codeFinal }
+
+const (
+	errLevel = finalError("a backup needs release 0.3.0 on all nodes: finish the upgrade first. " +
 		"CLUSTER INFO names the nodes that the cluster waits for")
-	errNoSlots = errors.New("no slot is assigned, so there is nothing to back up")
+	errNoSlots = finalError("no slot is assigned, so there is nothing to back up")
 )
 
 var errNoBackup = errors.New("this node has no such backup or file: a backup ends with the " +
@@ -88,7 +96,7 @@ func (s *Service) BeginBackup(
 			s.keep(ctx, b)
 			s.dep.Logger.Info("all groups were frozen for a backup", "paused", longest, "pauses", pauses)
 			return json.Marshal(moment)
-		case err == errLevel || err == errNoSlots:
+		case errors.As(err, new(finalError)):
 			return nil, err
 		case time.Since(began) >= Patience:
 			return nil, fmt.Errorf("no backup could be begun in %v: %w", Patience, err)
@@ -249,8 +257,12 @@ func (b *backup) call(
 	if errors.Is(err, context.DeadlineExceeded) {
 		reason = "it, or the majority of its group, does not answer"
 	}
-	return nil, fmt.Errorf("the master %s of slots %s: %s", p.leader.ClientAddr(), brief(p.Slots),
-		reason)
+	text := fmt.Sprintf("the master %s of slots %s: %s", p.leader.ClientAddr(), brief(p.Slots), reason)
+	remote, _ := errors.AsType[*bus.RemoteError](err)
+	if errors.As(err, new(finalError)) || remote != nil && remote.Code == codeFinal {
+		return nil, finalError(text)
+	}
+	return nil, errors.New(text)
 }
 
 // brief writes the first few ranges.

@@ -33,6 +33,7 @@ var methods = map[string]func(*leader, context.Context, request) ([]byte, error)
 const (
 	maxFreezes = 4 // on one node
 	pieceBytes = 512 << 10
+	longScript = 2 * time.Second // a backup waits for shorter ones
 	// A freeze is dropped unless it is confirmed within confirmTime, and then renewed within each
 	// leaseTime.
 	confirmTime = 2 * stepTimeout
@@ -96,8 +97,12 @@ func (l *leader) probe(ctx context.Context, r request) ([]byte, error) {
 		return nil, err
 	}
 	if command, since := g.RunningScript(); command != nil && since > r.Limit/2 {
-		return nil, fmt.Errorf("a script has been running there for %v: wait for it, or end it "+
-			"with SCRIPT KILL or FUNCTION KILL", since.Round(time.Millisecond))
+		text := fmt.Sprintf("a script has been running there for %v: wait for it, or end it with "+
+			"SCRIPT KILL or FUNCTION KILL", since.Round(time.Millisecond))
+		if since > longScript {
+			return nil, finalError(text)
+		}
+		return nil, errors.New(text)
 	}
 	l.mu.Lock()
 	full := len(l.freezes) >= maxFreezes
