@@ -118,6 +118,8 @@ func TestDeposedMaster(t *testing.T) {
 		old := replicaOf(c, c.Master(0))
 		simtest.LeadWithLongTimeout(t, c, old)
 		coordinator := c.Master(sim.SlotCount - 1)
+		// Otherwise the coordinator's own group would go on, and fail the attempt first.
+		simtest.Do(t, c, coordinator, "CLUSTER", "DELSLOTSRANGE", "8192", "16383")
 		key := sim.KeyOf(0)
 		mustBegin(t, c, coordinator).conn.Close() // the bus has its connections from here on
 		c.Net.Delay(c.Name(old), c.Name(coordinator), 1800*time.Millisecond)
@@ -142,11 +144,12 @@ func TestDeposedMaster(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer b.conn.Close()
+		c.Net.HealAll()
+		simtest.DelayLinks(c)
 		if keys, err := b.keys(t); err != nil || len(keys) != 1 {
 			t.Errorf("the backup has %v (%v), and not the write before its moment", keys, err)
 		}
-		c.Net.HealAll()
-	})
+	}, "--cluster-require-full-coverage", "no")
 }
 
 // The call to one master is so late that the other has gone on. That is never taken for a moment,
