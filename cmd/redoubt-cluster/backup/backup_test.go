@@ -214,7 +214,7 @@ func testLongScript(t *testing.T, c *proc.Cluster) {
 	var err error
 	proc.Until(patience, func() bool { // a backup may come before the script
 		dir = filepath.Join(t.TempDir(), "b")
-		_, err = backUp(t.Context(), nil, c.Addr(0), dir)
+		_, err = backUp(t.Context(), nil, c.Addr(0), "--max-pause", "80ms", dir)
 		return err != nil
 	})
 	fails(t, err, "SCRIPT KILL", dir)
