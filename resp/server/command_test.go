@@ -81,7 +81,7 @@ func (p *rawParser) mapping(n int) any {
 // notInRedis names the commands that Redis 7.0 does not have, and the scripts that tests fake.
 func notInRedis() []string {
 	names := []string{
-		"cluster|backup",
+		"cluster|backup", "cluster|health",
 		"cluster|groups", "cluster|verify", "cluster|rebalance", "cluster|recover",
 		"eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro",
 	}
