@@ -119,15 +119,9 @@ func (l *commitLoop) follow(outcomes *replica.Waiter, b *batch) {
 	}
 }
 
-// Commits returns how many entries of requests this member has committed as the leader, and the sum
-// of their times from being proposed to being applied.
-func (c *committer) Commits() (n int64, took time.Duration) {
-	times := c.CommitTimes()
-	return int64(times.Count), times.Sum
-}
-
-// CommitTimes is Commits as a histogram.
-func (c *committer) CommitTimes() timing.Counts { return c.commits.Counts() }
+// Commits counts the entries of requests that this member has committed as the leader, by their
+// times from being proposed to being applied.
+func (c *committer) Commits() timing.Counts { return c.commits.Counts() }
 
 // next returns the next batch that was proposed, nil if proposing failed. open is false once the
 // group is closed.

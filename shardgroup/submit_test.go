@@ -68,10 +68,10 @@ func TestSubmit(t *testing.T) {
 	inBubble(t, "a b c", func(t *testing.T, g *trio) {
 		l := g.leader()
 		before := l.proposals.Load()
-		commits, _ := l.Commits()
+		commits := l.Commits().Count
 		all := g.submit(l, 5)
 		time.Sleep(time.Second)
-		if n, _ := l.Commits(); n != commits+1 {
+		if n := l.Commits().Count; n != commits+1 {
 			t.Errorf("%d commits are counted", n-commits)
 		}
 		if ran := all.check(t); ran != 5 || l.proposals.Load() != before+1 {

@@ -31,8 +31,8 @@ func (mo *monitor) report() *health.Report {
 		frontend.AddUsage(&r.Usage)
 	}
 	if g := mo.node.shard.Member(); g != nil {
-		commits, took := g.Commits()
-		r.Usage.Commits, r.Usage.CommitMicros = commits, took.Microseconds()
+		commits := g.Commits()
+		r.Usage.Commits, r.Usage.CommitMicros = int64(commits.Count), commits.Sum.Microseconds()
 	}
 	return r
 }

@@ -72,7 +72,7 @@ func (in *inspector) Groups() []cluster.GroupStatus {
 			status.Pending = in.groupPending()
 			p := g.Comparisons()
 			status.Compared, status.Mismatches = p.Checked, p.Mismatches
-			status.Activity.Commits = g.CommitTimes()
+			status.Activity.Commits = g.Commits()
 			status.Panics, status.Held = g.Panics(), g.Held()
 			status.TimeAhead, status.WrongClocks = g.TimeAhead(), g.WrongClocks()
 			out = append(out, status)
