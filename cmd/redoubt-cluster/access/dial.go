@@ -26,8 +26,8 @@ const (
 	dialTimeout = 2 * time.Second
 	// PollInterval is the pause between two tries of Poll.
 	PollInterval = 50 * time.Millisecond
-	// busOffset is how far a node's bus port lies above its client port, unless it is set.
-	busOffset = 10000
+	// BusOffset is how far a node's bus port lies above its client port, unless it is set.
+	BusOffset = 10000
 )
 
 var (
@@ -56,8 +56,8 @@ func (a *Access) DialWithin(
 	return a.open(ctx, addr, limit, func(c *client.Conn) error { return a.login(c, addr) })
 }
 
-// DialNode is Dial that accepts only the cluster port of a Redoubt node.
-func (a *Access) DialNode(ctx context.Context, addr string) (*client.Conn, error) {
+// dialNode is Dial that accepts only the cluster port of a Redoubt node.
+func (a *Access) dialNode(ctx context.Context, addr string) (*client.Conn, error) {
 	return a.open(ctx, addr, CallTimeout, func(c *client.Conn) error {
 		if err := a.login(c, addr); err != nil {
 			return err
@@ -188,8 +188,8 @@ func (a *Access) explain(ctx context.Context, addr string, err error) error {
 // busHint names the client port for an address that may be a bus port.
 func busHint(addr string) string {
 	_, text, _ := net.SplitHostPort(addr)
-	if port, _ := strconv.Atoi(text); port > busOffset {
-		return fmt.Sprint("; if it is a node's bus port, try port ", port-busOffset)
+	if port, _ := strconv.Atoi(text); port > BusOffset {
+		return fmt.Sprint("; if it is a node's bus port, try port ", port-BusOffset)
 	}
 	return ""
 }
@@ -236,7 +236,7 @@ func (a *Access) Call(ctx context.Context, addr string, words ...string) (resp.V
 func (a *Access) First(ctx context.Context) (*client.Conn, string, error) {
 	var errs []error
 	for _, addr := range a.Addrs {
-		c, err := a.DialNode(ctx, addr)
+		c, err := a.dialNode(ctx, addr)
 		if err == nil || IsMistake(err) || ctx.Err() != nil {
 			return c, addr, err
 		}

@@ -1,6 +1,6 @@
 // Package backup is the command backup. One node freezes the cluster and passes on the files of all
-// groups (shardgroup/backup), and package manifest writes them. So the command needs one connection,
-// and the freezes end with it.
+// groups (shardgroup/backup), and package manifest writes them. So the command needs one
+// connection, and the freezes end with it.
 package backup
 
 import (
@@ -222,8 +222,8 @@ func explain(reply client.Reply, addr string) error {
 	}
 }
 
-// fileReader reads one file of a backup. It asks for a piece before the last is used up, so that the
-// nodes work while this program writes.
+// fileReader reads one file of a backup. It asks for a piece before the last is used up, so that
+// the nodes work while this program writes.
 type fileReader struct {
 	conn *client.Conn
 	addr string

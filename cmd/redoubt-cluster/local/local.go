@@ -25,7 +25,6 @@ const (
 	// defaultDir holds the cluster that `make up` starts and `make down` stops.
 	defaultDir = "redoubt"
 	host       = "127.0.0.1"
-	busOffset  = 10000
 	lastPort   = 65535
 	// portsPrefix begins the name of the file that lists the nodes' ports; the first port of `up`
 	// follows. `up` writes it when it forms the cluster, and `add` and `remove` update it. So only
@@ -117,9 +116,9 @@ func (c *Cluster) checkShape() error {
 		return errors.New("at least one master is needed")
 	case c.Replicas < 0:
 		return errors.New("--replicas cannot be negative")
-	case c.base < 1 || c.base > lastPort-busOffset-nodes:
+	case c.base < 1 || c.base > lastPort-access.BusOffset-nodes:
 		return fmt.Errorf("ports %d to %d and their bus ports (+%d) do not exist",
-			c.base, c.base+nodes-1, busOffset)
+			c.base, c.base+nodes-1, access.BusOffset)
 	case c.offset < 0 || c.offset > maxOffset || c.offset > 0 && c.offset < nodes:
 		return fmt.Errorf("--%s has to be 0, or from the number of nodes to %d", offsetFlag,
 			maxOffset)

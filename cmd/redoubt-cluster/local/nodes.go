@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 )
 
 // What add, remove and recover do with the processes and files of the local cluster.
@@ -41,7 +43,7 @@ func (c *Cluster) Grow(ctx context.Context, n int, join func(addrs []string) err
 // runs afterwards.
 func (c *Cluster) startNext(ctx context.Context, n int, note string) error {
 	next := slices.Max(c.ports) + 1
-	if n > lastPort-busOffset-next {
+	if n > lastPort-access.BusOffset-next {
 		return fmt.Errorf("there are no ports left above %d", next-1)
 	}
 	var ports []int

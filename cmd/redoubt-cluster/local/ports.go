@@ -69,7 +69,7 @@ func absolute(path string) string {
 
 // checkPorts returns an error if a port that a node would open is taken.
 func (c *Cluster) checkPorts(port int) error {
-	for _, p := range []int{port, port + busOffset} {
+	for _, p := range []int{port, port + access.BusOffset} {
 		if err := awaitPort(p); err != nil {
 			return fmt.Errorf("port %d is in use, and not by the node of %s (%w): "+
 				"give -port for another first port", p, c.dir, err)

@@ -59,7 +59,7 @@ func TestProcesses(t *testing.T) {
 	}
 
 	t.Run("a port is in use, and its holder says nothing", func(t *testing.T) {
-		for _, port := range []int{second, second + busOffset, second + 3*c.offset} {
+		for _, port := range []int{second, second + access.BusOffset, second + 3*c.offset} {
 			l, err := net.Listen("tcp", addrOf(port))
 			must(t, err)
 			err = c.up(t.Context(), create, false)

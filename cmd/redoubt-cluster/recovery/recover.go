@@ -24,7 +24,7 @@ import (
 // this program asks the operator, and loops.
 //
 // The nodes that do not answer at the start are the lost ones. Each round then looks at the others
-// (recover_survey.go), and takes the first of these steps that is due:
+// (survey.go), and takes the first of these steps that is due:
 //
 //  1. Without a metadata leader, one plan recovers the whole cluster.
 //  2. Each group that has a surviving member but no master that serves gets a plan of its own.
