@@ -213,12 +213,11 @@ Examples:
 	}
 }
 
-// remover returns an operator that also ends the nodes of the local cluster which it takes out,
-// unless new nodes have their addresses.
-func (in *invocation) remover(cmd *cli.Command, reused ...string) *Operator {
+// remover returns an operator that also ends the nodes of the local cluster which it takes out.
+func (in *invocation) remover(cmd *cli.Command) *Operator {
 	o := in.operator(cmd)
 	o.Discard = func(ctx context.Context, addr string) (bool, error) {
-		if !in.local.Has(addr) || slices.Contains(reused, addr) {
+		if !in.local.Has(addr) {
 			return false, nil
 		}
 		return true, in.local.Discard(context.WithoutCancel(ctx), addr)
@@ -248,7 +247,7 @@ Examples:
 			if err := errors.Join(err, in.local.Open(cmd)); err != nil {
 				return err
 			}
-			return in.remover(cmd, addrs...).Replace(ctx, cmd.Args().First(), addrs)
+			return in.remover(cmd).Replace(ctx, cmd.Args().First(), addrs)
 		},
 	}
 }

@@ -1,12 +1,16 @@
 package operate
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 	"github.com/redoubtdb/redoubt/resp/server/health"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -191,6 +195,12 @@ func TestPlanReplacement(t *testing.T) {
 		{"a1 c1! | b1 d1", "c", "d1", "1 node to replace, and the command line has 0 new nodes"},
 		{"a1 b1 c1! c1'", "c:1", "d1", "fits several nodes"},
 		{"a1 b1 | c1! d1! 0", "c", "e1", "neither slots nor a master"},
+		// A new node that may have been a member all along.
+		{"a1 b1 | c1 d1", "a:1", "b1", "only one with its keys"},
+		{"a1 b1 c1", "a:1", "b1", "plan: [a1>b1@g0]"},
+		{"a1 b1 c1!", "b:1", "a1", "would have no majority"},
+		{"a1 b1? | c1 d1", "a:1", "b1", "plan: [a1>b1@g0]"},
+		{"b1 a1< | c1 d1", "a:1", "b1", "plan: [a1>b1@g0]"},
 	} {
 		s := surveyOf(c.cluster)
 		plan, err := planReplacement(s, nameOf(c.old), candidatesOf(s, c.new))
@@ -201,6 +211,23 @@ func TestPlanReplacement(t *testing.T) {
 		if got := outcome(lines, err); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}
+	}
+}
+
+// The port of a node that was removed may be another member's by now, with the only copy of keys.
+func TestAMemberIsNeverDiscarded(t *testing.T) {
+	var discarded []string
+	o := Operator{Access: &access.Access{}, Out: io.Discard, survey: surveyOf("a1 b1 | c1"),
+		Discard: func(_ context.Context, addr string) (bool, error) {
+			discarded = append(discarded, addr)
+			return true, nil
+		}}
+	err := errors.Join(o.removedAlready(t.Context(), "c:1"), o.removedAlready(t.Context(), "c:2"),
+		o.sayForgotten(t.Context(), &health.Node{ID: "b1'", Addr: "b:1"}))
+	o.survey = surveyOf("d1 0") // the removed node itself has answered
+	err = errors.Join(err, o.removedAlready(t.Context(), "d:1"))
+	if err != nil || !slices.Equal(discarded, []string{"c:2", "d:1"}) {
+		t.Errorf("discarded %v: %v", discarded, err)
 	}
 }
 

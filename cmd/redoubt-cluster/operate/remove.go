@@ -285,8 +285,10 @@ func (o *Operator) sayForgotten(ctx context.Context, n *health.Node) error {
 	return nil
 }
 
+// discard ends the node at addr, unless that address is a member's by now.
 func (o *Operator) discard(ctx context.Context, addr string) (ended bool, err error) {
-	if o.Discard == nil {
+	isThere := func(n health.Node) bool { return o.addr(&n) == addr || o.Access.AddrOf(&n) == addr }
+	if o.Discard == nil || !isBlank(o.survey) && slices.ContainsFunc(o.survey.Nodes, isThere) {
 		return false, nil
 	}
 	return o.Discard(ctx, addr)

@@ -16,7 +16,8 @@ import (
 // apart by their ids.
 //
 // A repeated command finds some new nodes in groups already. Each of those stands for one old node
-// of its group, or for one that has been forgotten.
+// of its group, or for one that has been forgotten. Nothing tells it from a node that has been a
+// member all along, and was named by mistake: see checkShrinking.
 
 // swap is one line of the plan of replace.
 type swap struct {
@@ -123,8 +124,41 @@ func planReplacement(s *health.Survey, name nodeName, all []*candidate) (plan []
 			"group has yet", name.text, show.Number(len(vacant), "node"),
 			show.Number(len(free), "new node"))
 	}
+	if err := checkShrinking(s, plan); err != nil {
+		return nil, err
+	}
 	more, err := pair(s, vacant, free)
 	return append(plan, more...), err
+}
+
+// shrinks reports whether the new node votes in the old one's group already, so that all that is
+// left to do is a removal.
+func (w swap) shrinks(s *health.Survey) bool {
+	if w.new == nil || w.old.Leaving {
+		return false
+	}
+	n := s.Node(w.new.id)
+	return n != nil && n.Group == w.group && memberOf(s, n).Voter
+}
+
+// checkShrinking refuses such removals where remove would, or one copy of the keys would be left.
+func checkShrinking(s *health.Survey, plan []swap) error {
+	var out []*health.Node
+	for _, w := range plan {
+		if !w.shrinks(s) {
+			continue
+		}
+		if len(members(s, w.group)) == 2 && s.Group(w.group).SlotCount > 0 {
+			return fmt.Errorf("the node at %s is in the group of %s already, and would be the only "+
+				"one with its keys. If that is meant, as after an interrupted replace, run "+
+				"redoubt-cluster remove --alone %s", w.new.addr, w.old.Addr, w.old.ID)
+		}
+		out = append(out, w.old)
+	}
+	if out == nil {
+		return nil
+	}
+	return checkWithout(s, removal{out: out})
 }
 
 // pair gives each old node one of the new ones, so that the groups stay spread.
@@ -164,6 +198,9 @@ func (o *Operator) sayReplacement(plan []swap) {
 		}
 		o.say("  %s takes the place of %s (%s) in %s", s.new.addr, s.old.Addr, state,
 			describe(o.survey, groupOf(o.survey, s.old)))
+		if s.shrinks(o.survey) {
+			o.say("    note: it is a member already, so the group gets smaller")
+		}
 		places := []place{s.new.place}
 		for _, n := range members(o.survey, s.group) {
 			if !slices.ContainsFunc(plan, func(t swap) bool { return t.old == n }) && n.ID != s.new.id {
