@@ -135,6 +135,25 @@ func TestLargeValueExpiresOnItsWay(t *testing.T) {
 	}
 }
 
+// A key that lives by the cluster's clock is loaded, even if this machine's is ahead.
+func TestOwnClockIsAhead(t *testing.T) {
+	to := redis.StartCluster(t)
+	im := open(t, writeFile(t, func(w *rdb.Writer) {
+		for key, left := range map[string]time.Duration{"alive": time.Hour, "dead": -time.Hour} {
+			w.Expire(time.Now().Add(left).UnixMilli())
+			w.Begin(rdb.String, []byte(key), 1)
+			w.Element(rdb.Element{A: []byte("v")})
+		}
+	}), to.Addr)
+	im.began = im.began.Add(24 * time.Hour)
+	if err := im.load(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if must(t, connect(t, to.Addr), "EXISTS", "alive").Integer() != 1 || im.expired.Load() != 1 {
+		t.Errorf("%d keys loaded, %d expired", im.loaded.Load(), im.expired.Load())
+	}
+}
+
 // Each node has its own number of databases. Keys of one that a master lacks must not get into
 // another one.
 func TestMasterWithoutTheDatabase(t *testing.T) {

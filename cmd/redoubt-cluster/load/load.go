@@ -64,10 +64,11 @@ type job struct {
 	salvage bool
 	only    []slotmap.Range // the slots of --slots; nil: all
 
-	target   *target
-	progress *show.Progress
-	files    []*importer
-	size     int64 // of all files
+	target    *target
+	clusterMs int64 // the cluster's time at connect; 0 if it does not tell
+	progress  *show.Progress
+	files     []*importer
+	size      int64 // of all files
 }
 
 // flags returns the flags that both commands have.
@@ -100,14 +101,19 @@ func (j *job) parse(cmd *cli.Command) error {
 	return j.access.Complete()
 }
 
-// connect asks the cluster who has which slots.
+// connect asks the cluster who has which slots, and what time it is.
 func (j *job) connect(ctx context.Context) error {
 	j.target = &target{access: &j.access, seeds: j.access.Addrs}
 	err := j.target.refresh(ctx)
 	if access.IsSilent(err) {
 		return fmt.Errorf("%w: name a node of the cluster with --addr HOST:PORT", err)
+	} else if err != nil {
+		return err
 	}
-	return err
+	if now, _ := j.access.Call(ctx, j.target.nodes()[0], "TIME"); len(now.Array()) == 2 {
+		j.clusterMs = int64(now.Array()[0].Integer())*1000 + int64(now.Array()[1].Integer())/1000
+	}
+	return nil
 }
 
 // importLimits are the largest sizes, in bytes, that are sent with a single RESTORE.
@@ -232,9 +238,10 @@ func (c *checkPass) Value(v rdb.Value) error {
 }
 
 // isExpired reports whether a key's time has passed. Redis, too, leaves these out when it loads a
-// file.
+// file. This machine's clock may be ahead, so the cluster's has to agree.
 func (im *importer) isExpired(v rdb.Value) bool {
-	return v.ExpireMs != 0 && v.ExpireMs <= im.began.UnixMilli()
+	return v.ExpireMs != 0 && v.ExpireMs <= im.began.UnixMilli() &&
+		(im.clusterMs == 0 || v.ExpireMs <= im.clusterMs)
 }
 
 // load is the second pass.
