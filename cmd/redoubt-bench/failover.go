@@ -1,5 +1,14 @@
 package main
 
+// Failovers. Twenty clients write numbers that grow to keys of their own, all in slot 0, so that
+// only the master that goes away serves them. Over a new connection a client first reads its key:
+// what a failover loses is the end of what was written, and another write would hide it. For a kill
+// the time is counted until another node acknowledges a write that was sent after it; for a
+// hand-over it is the longest pause between two acknowledgements. Redoubt runs with its defaults,
+// Redis Cluster with a node time-out of 2000 ms; it needs three masters to elect anybody, so
+// Redoubt is measured in that shape too. That Redoubt has lost anything ends the program with an
+// error.
+
 import (
 	"context"
 	"errors"

@@ -1,5 +1,9 @@
 package main
 
+// Memory is VmRSS of /proc, read when it has been calm for four seconds; first when the keys are
+// written, and again when each has been written once more, because a collector of garbage and an
+// append only file show themselves only then.
+
 import (
 	"context"
 	"fmt"

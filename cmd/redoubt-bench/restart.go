@@ -1,5 +1,9 @@
 package main
 
+// Restarts begin with SIGKILL of what is restarted and end with the right answer to a GET; files
+// are in the page cache. The log is kept whole by settings that forbid snapshots (above -n 3 that
+// fails: a node takes one at 256 MiB of log), and behind the snapshot next to nothing of it stays.
+
 import (
 	"cmp"
 	"context"

@@ -1,5 +1,10 @@
 package main
 
+// Nothing stays behind. Servers are process groups of their own, killed as groups, since
+// redis-server writes snapshots in a child; on Linux they die with this program even if it is
+// killed. Ports are taken from below those of outgoing connections: a client that looks for a
+// killed server would otherwise take its port now and then.
+
 import (
 	"cmp"
 	"context"
