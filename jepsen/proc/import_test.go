@@ -17,10 +17,7 @@ import (
 // values that need several commands, times to live, two databases, groups of streams, functions.
 // Each key must have the digest that it had. Then it does what people do wrong.
 func importFile(t *testing.T, server string) {
-	program, err := build("redoubt-cluster", t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := toolBinary(t)
 	dir := t.TempDir()
 	from := redis.StartAlone(t, "--dir", dir, "--dbfilename", "dump.rdb")
 	fillAll(t, from)

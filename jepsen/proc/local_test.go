@@ -12,36 +12,55 @@ import (
 	"testing"
 )
 
+// localCluster runs redoubt-cluster for a cluster of up, in a directory of its own. All ports that
+// its nodes open are claimed.
+type localCluster struct {
+	t                    *testing.T
+	program, server, dir string
+	ports                []int
+}
+
+// newLocalCluster claims ports for so many nodes, and stops the nodes when the test ends.
+func newLocalCluster(t *testing.T, server string, nodes int) *localCluster {
+	row, err := claimRow(nodes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(row.release)
+	l := &localCluster{t, toolBinary(t), server, filepath.Join(t.TempDir(), "data"), row.numbers}
+	t.Cleanup(func() { l.run("down") })
+	return l
+}
+
+func (l *localCluster) command(words ...string) *exec.Cmd {
+	return exec.Command(l.program, append(words, "-server", l.server, "-dir", l.dir,
+		"-port", strconv.Itoa(l.ports[0]), "-standalone-offset", strconv.Itoa(standalonePortOffset))...)
+}
+
+func (l *localCluster) try(words ...string) (string, error) {
+	out, err := l.command(words...).CombinedOutput()
+	return string(out), err
+}
+
+// run is try for a command that has to succeed.
+func (l *localCluster) run(words ...string) string {
+	l.t.Helper()
+	out, err := l.try(words...)
+	if err != nil {
+		l.t.Fatalf("redoubt-cluster %s: %v\n%s", words[0], err, out)
+	}
+	return out
+}
+
 // oneCommand is `make up`, `make down` and `make up` again, on ports and in a directory of its own.
 func oneCommand(t *testing.T, server string) {
 	const count = 6
-	dir := t.TempDir()
-	program, err := build("redoubt-cluster", dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	row, err := claimRow(count)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer row.release()
-	base := row.numbers[0]
-	data := filepath.Join(dir, "data")
-	try := func(command string) (string, error) {
-		args := []string{command, "-server", server, "-port", strconv.Itoa(base), "-dir", data,
-			"-standalone-offset", strconv.Itoa(standalonePortOffset)}
-		out, err := exec.Command(program, args...).CombinedOutput()
-		return string(out), err
-	}
+	l := newLocalCluster(t, server, count)
+	base, data := l.ports[0], l.dir
 	run := func(command string, wanted ...string) {
 		t.Helper()
-		out, err := try(command)
-		if err != nil {
-			t.Fatalf("redoubt-cluster %s: %v\n%s", command, err, out)
-		}
-		contains(t, "redoubt-cluster "+command, out, wanted...)
+		contains(t, "redoubt-cluster "+command, l.run(command), wanted...)
 	}
-	t.Cleanup(func() { _, _ = try("down") })
 	c := &Cluster{}
 	on := func(i int, words ...string) []string {
 		return append([]string{"-c", "-p", strconv.Itoa(base + i)}, words...)
@@ -52,7 +71,7 @@ func oneCommand(t *testing.T, server string) {
 		t.Fatal(err)
 	}
 	go pong(stranger)
-	out, err := try("up")
+	out, err := l.try("up")
 	if err == nil {
 		t.Error("a cluster was formed with whoever answered on its second port")
 	}
@@ -96,7 +115,7 @@ func oneCommand(t *testing.T, server string) {
 		replica++
 	}
 	cli(t, c, []string{"-p", strconv.Itoa(base + replica), "CLUSTER", "RESET"}, "OK")
-	out, err = try("up")
+	out, err = l.try("up")
 	if err == nil {
 		t.Error("a cluster lacks a node, and up does not say so")
 	}
@@ -106,21 +125,11 @@ func oneCommand(t *testing.T, server string) {
 
 // oneCommandWithPassword is the same with a password, which comes from the environment.
 func oneCommandWithPassword(t *testing.T, server string) {
-	dir := t.TempDir()
-	program, err := build("redoubt-cluster", dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	row, err := claimRow(4)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer row.release()
-	port := strconv.Itoa(row.numbers[0])
+	l := newLocalCluster(t, server, 4)
+	program, dir, port := l.program, t.TempDir(), strconv.Itoa(l.ports[0])
 	run := func(password, command string, wanted ...string) {
 		t.Helper()
-		cmd := exec.Command(program, command, "-server", server, "-port", port, "-replicas", "0",
-			"-dir", filepath.Join(dir, "data"), "-standalone-offset", strconv.Itoa(standalonePortOffset))
+		cmd := l.command(command, "-replicas", "0")
 		cmd.Env = append(os.Environ(), "REDISCLI_AUTH="+password)
 		out, err := cmd.CombinedOutput()
 		if good := len(wanted) == 0 || wanted[0] != errorAnswer; (err == nil) != good {
@@ -128,12 +137,11 @@ func oneCommandWithPassword(t *testing.T, server string) {
 		}
 		contains(t, "redoubt-cluster "+command, string(out), wanted...)
 	}
-	t.Cleanup(func() { run("", "down") })
 	run("secret", "up", "The cluster is ok", "redis-cli --askpass -c -p "+port)
 	contains(t, "without the password",
 		cli(t, &Cluster{}, []string{"-p", port, "CLUSTER", "INFO"}), "NOAUTH")
 	run("secret", "up", "The cluster is ok") // of one that is up already
-	alone := []string{"up", "-server", server, "-port", strconv.Itoa(row.numbers[3]),
+	alone := []string{"up", "-server", server, "-port", strconv.Itoa(l.ports[3]),
 		"-masters", "1", "-replicas", "0", "-dir", filepath.Join(dir, "alone"), "-standalone-offset", "0"}
 	start := func(directives ...string) {
 		t.Helper()
@@ -205,26 +213,11 @@ func kill(t *testing.T, file string) {
 // growAndShrink adds a master, empties one, spreads the slots again, and takes a master out. The
 // keys are there all the time.
 func growAndShrink(t *testing.T, server string) {
-	dir := t.TempDir()
-	program, err := build("redoubt-cluster", dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	row, err := claimRow(4)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer row.release()
-	first, third := strconv.Itoa(row.numbers[0]), strconv.Itoa(row.numbers[2])
+	l := newLocalCluster(t, server, 4)
+	first, third := strconv.Itoa(l.ports[0]), strconv.Itoa(l.ports[2])
 	run := func(words ...string) string {
 		t.Helper()
-		words = append(words, "-server", server, "-port", first, "-replicas", "0",
-			"-dir", filepath.Join(dir, "data"))
-		out, err := exec.Command(program, words...).CombinedOutput()
-		if err != nil {
-			t.Fatalf("redoubt-cluster %s: %v\n%s", words[0], err, out)
-		}
-		return string(out)
+		return l.run(append(words, "-replicas", "0")...)
 	}
 	c := &Cluster{}
 	keys := func(when string) {
@@ -233,9 +226,8 @@ func growAndShrink(t *testing.T, server string) {
 			name := "key" + strconv.Itoa(i)
 			contains(t, when, cli(t, c, []string{"-c", "-p", first, "GET", name}), "value of "+name)
 		}
-		cli(t, c, []string{"--cluster", "check", local(row.numbers[0])}, agreed, covered, "50 keys")
+		cli(t, c, []string{"--cluster", "check", local(l.ports[0])}, agreed, covered, "50 keys")
 	}
-	t.Cleanup(func() { run("down") })
 	run("up")
 	for i := range 50 {
 		name := "key" + strconv.Itoa(i)
@@ -251,40 +243,19 @@ func growAndShrink(t *testing.T, server string) {
 	contains(t, "remove", run("remove", third),
 		"Moving 4096 slots", "Removed the node at 127.0.0.1:"+third)
 	keys("after remove")
-	if !free(row.numbers[2]) {
+	if !free(l.ports[2]) {
 		t.Error("the node that was removed still runs")
 	}
 }
 
 // lendReplica takes a master's only replica out of the cluster, where another one has two.
 func lendReplica(t *testing.T, server string) {
-	dir := t.TempDir()
-	program, err := build("redoubt-cluster", dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	row, err := claimRow(5)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer row.release()
-	first := strconv.Itoa(row.numbers[0])
-	run := func(words ...string) string {
-		t.Helper()
-		words = append(words, "-server", server, "-port", first, "-dir",
-			filepath.Join(dir, "data"))
-		out, err := exec.Command(program, words...).CombinedOutput()
-		if err != nil {
-			t.Fatalf("redoubt-cluster %s: %v\n%s", words[0], err, out)
-		}
-		return string(out)
-	}
-	t.Cleanup(func() { run("down") })
-	run("up", "-masters", "1", "-replicas", "2")
-	run("add", "-replicas", "1")
-	contains(t, "remove", run("remove", strconv.Itoa(row.numbers[4])), "goes to the master")
+	l := newLocalCluster(t, server, 5)
+	l.run("up", "-masters", "1", "-replicas", "2")
+	l.run("add", "-replicas", "1")
+	contains(t, "remove", l.run("remove", strconv.Itoa(l.ports[4])), "goes to the master")
 	for _, master := range []int{0, 3} {
-		port := strconv.Itoa(row.numbers[master])
+		port := strconv.Itoa(l.ports[master])
 		role := cli(t, &Cluster{}, []string{"-p", port, "INFO", "replication"})
 		contains(t, "the masters have a replica each", role, "connected_slaves:1")
 	}

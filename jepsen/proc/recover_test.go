@@ -18,10 +18,7 @@ import (
 
 // TestRecover loses majorities for good, and brings the cluster back as an operator would.
 func TestRecover(t *testing.T) {
-	program, err := build("redoubt-cluster", t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := toolBinary(t)
 	server := serverBinary(t)
 	for _, tt := range []struct {
 		name string

@@ -57,6 +57,16 @@ func serverBinary(t *testing.T) string {
 	return tier.Server(t, Build)
 }
 
+// toolBinary builds redoubt-cluster.
+func toolBinary(t *testing.T) string {
+	t.Helper()
+	program, err := build("redoubt-cluster", t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return program
+}
+
 // nodes prepares n processes and shows their logs if the test fails.
 func nodes(t *testing.T, server string, n int, args ...string) *Cluster {
 	t.Helper()

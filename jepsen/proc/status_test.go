@@ -20,10 +20,7 @@ import (
 
 // TestStatus runs redoubt-cluster status and wait as a monitoring script and an operator would.
 func TestStatus(t *testing.T) {
-	program, err := build("redoubt-cluster", t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	program := toolBinary(t)
 	server := serverBinary(t)
 	for name, run := range map[string]func(operator){
 		"bad input":         statusOfWrongAddress,

@@ -67,7 +67,7 @@ func start(t *testing.T, c *proc.Cluster) (nodes []process) {
 		} else {
 			_ = l.Close()
 		}
-		_, port, _ := net.SplitHostPort(c.StandaloneAddr(i)) // reserved for this node, and not used
+		_, port, _ := net.SplitHostPort(c.HTTPAddr(i))
 		err := c.Configure(i, fmt.Sprintf(`bind %s 127.0.0.1
 cluster-announce-ip %[1]s
 http-port %s
