@@ -2,9 +2,10 @@
 // create sends. It serves for redis-server's nodes too, and for one or two masters, which redis-cli
 // refuses.
 //
-// Tools and test fixtures form their clusters with it, with two exceptions. proc.Cluster.Form runs
-// the real redis-cli, to prove that redis-cli works. The tests of package node call the nodes'
-// methods, without RESP. Tests of joining itself send their own commands.
+// Benchmarks and test fixtures form their clusters with it, with two exceptions. proc.Cluster.Form
+// runs the real redis-cli, to prove that redis-cli works. The tests of package node call the nodes'
+// methods, without RESP. Tests of joining itself send their own commands. redoubt-cluster create,
+// which places members and can be repeated, takes only Share from here.
 package form
 
 import (
