@@ -51,9 +51,13 @@ func (j *judge) findFaults() {
 		}
 	}
 	if len(j.Behind) > 0 {
-		j.add(Finding{Code: UpgradePending, Nodes: j.Behind, Next: "Upgrade these nodes, or remove them",
-			Text: fmt.Sprintf("The cluster stays at level %d because of %s", j.Map.Level,
-				j.addrs(j.Behind))})
+		text := fmt.Sprintf("The cluster stays at level %d because of %s", j.Map.Level,
+			j.addrs(j.Behind))
+		if slices.Contains(j.Behind, j.s.Metadata.Leader) { // it knows no higher level, and asks nobody
+			text += ", and perhaps others"
+		}
+		j.add(Finding{Code: UpgradePending, Nodes: j.Behind, Text: text,
+			Next: "Upgrade the nodes with an older release, or remove them"})
 	}
 }
 

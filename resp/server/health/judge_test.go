@@ -206,7 +206,7 @@ func upgradeCases() []judgeCase {
 	return []judgeCase{
 		{name: "the others are old", masters: 3, layout: threeByThree,
 			happens: func(w *world) { w.Observer, w.Behind = id(4), []slotmap.NodeID{id(0)}; w.keep(4) },
-			codes:   "upgrade-pending", says: "because of a:7000"},
+			codes:   "upgrade-pending", says: "because of a:7000, and perhaps others"},
 		{name: "an upgraded node catches up", masters: 3, layout: threeByThree,
 			happens: func(w *world) {
 				w.Observer = id(4)
