@@ -32,7 +32,8 @@ func Wait() *cli.Command {
 		Name:  "wait",
 		Usage: "wait until the next node of a rolling restart may be stopped",
 		Description: `Ends with 0 once every node is up and has caught up, and every group has its
-master and all its votes. The named node may be the one that is restarted.
+master and all its votes, and no disk is full. The named node may be the one
+that is restarted.
 
 Examples:
   systemctl restart redoubt && redoubt-cluster wait --addr 192.0.2.11:7000
@@ -114,6 +115,12 @@ func unsettled(v access.View, err error) []string {
 		return v.Unsettled
 	case v.Slots.Served == 0: // it may have come back with an empty disk, as a cluster of its own
 		return []string{"the cluster of the node at " + v.From + " has no slots"}
+	}
+	for _, f := range v.Findings {
+		// Its votes store no writes. That is not in Settled, which replace and add wait for.
+		if f.Code == health.DiskFull {
+			return []string{strings.TrimSuffix(f.Text, ".")}
+		}
 	}
 	return nil
 }

@@ -22,6 +22,8 @@ func TestAwait(t *testing.T) {
 	settled := access.View{Survey: &health.Survey{Settled: true, Slots: health.Slots{Served: 1}}}
 	behind := access.View{Survey: &health.Survey{Unsettled: []string{"a:1 is behind"}}}
 	empty := access.View{Survey: &health.Survey{Settled: true}}
+	full := access.View{Survey: &health.Survey{Settled: true, Slots: settled.Slots,
+		Findings: []health.Finding{{Code: health.DiskFull, Text: "a:1 has a full disk."}}}}
 	const s = time.Second
 	for name, c := range map[string]struct {
 		phases []phase
@@ -38,6 +40,7 @@ func TestAwait(t *testing.T) {
 		"it does not catch up": {phases: []phase{{view: behind}}, limit: 4 * s, ends: 4 * s,
 			err: "a:1 is behind"},
 		"it is back as a cluster of its own": {phases: []phase{{view: empty}}, err: "no slots"},
+		"a disk is full":                     {phases: []phase{{view: full}}, err: "a:1 has a full"},
 		"it is cut off": {phases: []phase{{view: access.View{Survey: settled.Survey, CutOff: "a:1"}}},
 			err: "cut off"},
 		"a wrong password": {phases: []phase{{err: access.ErrPassword}}, limit: time.Minute,
