@@ -40,10 +40,11 @@ func (s *Server) answerKeyCount(context.Context, nothing) (keyCount, error) {
 }
 
 // otherKeyCounts returns the latest counts of the groups that own slots, but for this node's own.
+// While the node loads, its own is among them.
 func (s *Server) otherKeyCounts() map[slotmap.GroupID]keyCount {
 	counts, last, v := map[slotmap.GroupID]keyCount{}, *s.remote.keys.Load(), s.routes()
 	for _, group := range groupsWithSlots(v.m) {
-		if group != v.group {
+		if group != v.group || s.loading() != Loaded {
 			counts[group] = last[group]
 		}
 	}
@@ -67,8 +68,11 @@ func (s *Server) refreshKeyCounts(ctx context.Context) {
 
 // addOtherGroups adds the keys and memory of the other groups to what INFO shows of this node.
 func (s *Server) addOtherGroups(d *info.Data) {
-	bytes := uint64(0)
-	for _, count := range s.otherKeyCounts() {
+	bytes, counts := uint64(0), s.otherKeyCounts()
+	if _, loads := counts[s.routes().group]; loads {
+		d.Databases = nil
+	}
+	for _, count := range counts {
 		d.Databases = info.AddDatabases(d.Databases, count.Databases)
 		bytes += uint64(max(count.Bytes, 0))
 	}

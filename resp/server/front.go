@@ -38,6 +38,9 @@ type front struct {
 	// whileLoading says that it gets no LOADING, though its spec, which is Redis', lacks that flag.
 	whileLoading bool
 
+	// seesKeys says that it needs the node's keys, and so gets LOADING whatever else is said.
+	seesKeys bool
+
 	// quick says that run is short and never blocks, so it needs no yieldLoop.
 	quick bool
 
@@ -249,7 +252,7 @@ func clusterCommands() []front {
 			sub.Run(s.cluster.For(c.session.database, c.caller), c.Context(), args, w)
 		}
 		looks := !sub.Pure && !sub.Spec.Flags.Has(command.Admin) // may scan the map or many keys
-		f := front{spec: sub.Spec, pure: sub.Pure, run: run, computes: looks}
+		f := front{spec: sub.Spec, pure: sub.Pure, run: run, computes: looks, seesKeys: sub.SeesKeys}
 		if sub.Wait != nil {
 			f.wait = func(s *Server, c *Conn) { sub.Wait(s.cluster, c.Context()) }
 		}

@@ -42,7 +42,7 @@ func lolwut(_ *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 // infoData gathers what INFO prints for a client.
 func (s *Server) infoData(c *Conn) *info.Data {
 	d := s.Info()
-	d.Role, d.Standalone = c.role, c.standalone
+	d.Role, d.Standalone, d.Loading = c.role, c.standalone, s.loads(c.standalone)
 	if c.standalone {
 		s.addOtherGroups(d)
 	}
@@ -61,7 +61,7 @@ func (s *Server) Info() *info.Data {
 		MetaLeader: s.topology.MetaLeader(), Forwarding: s.proxyStats,
 		Waiting: s.waitingClients, Times: s.history.Times,
 	}
-	d.Loading = s.loads(d.Standalone)
+	d.Loading = s.loads(false)
 	d.Channels.Plain, d.Channels.Patterns, d.Channels.Sharded = s.hub.Sizes()
 	s.tracked.addTo(d)
 	s.remote.tracked.addTo(d)

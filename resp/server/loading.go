@@ -7,9 +7,10 @@ import (
 )
 
 // Loading says how far a node is from serving its keys. Until it is Loaded it answers LOADING, as
-// redis-server does, to the commands that lack the flag Loading. There are three differences.
+// redis-server does, to the commands that lack the flag Loading. There are four differences.
 //
 //   - CLUSTER runs, since operators and client libraries need it to find the other nodes.
+//   - What looks at keys never runs: WATCH, and the commands of CLUSTER that count them.
 //   - While the node is Starting no administrative command runs: what they act on is not there yet.
 //   - The standalone port of a node with peers goes on, since other masters serve its clients.
 type Loading uint8
@@ -32,8 +33,7 @@ func passLoading(c *Conn, q *call) string {
 	case stage == Loaded:
 		return ""
 	case stage == Starting && q.spec.Flags.Has(command.Admin):
-	case q.spec.Flags.Has(command.Loading), q.front != nil && q.front.whileLoading,
-		!s.loads(c.standalone):
+	case q.runsWhileLoading(), !s.loads(c.standalone):
 		return ""
 	case q.slot != fsm.NoSlot && !c.standalone:
 		if text := s.masterElsewhere(uint16(q.slot), c.asker()); text != "" {
@@ -43,6 +43,13 @@ func passLoading(c *Conn, q *call) string {
 	}
 	c.refusals.loading = true
 	return resp.ErrLoading
+}
+
+func (q *call) runsWhileLoading() bool {
+	if f := q.front; f != nil && (f.seesKeys || f.whileLoading) {
+		return !f.seesKeys
+	}
+	return q.spec.Flags.Has(command.Loading)
 }
 
 // masterElsewhere returns the redirection to a slot's master, or "" if no other node is known to be

@@ -42,6 +42,7 @@ func TestNodeThatStartsAnswersLoading(t *testing.T) {
 		simtest.Refused(t, c, 0, "LOADING", "DBSIZE")
 		simtest.Refused(t, c, 0, "LOADING", "CLUSTER", "RESET")
 		simtest.Refused(t, c, 0, "MOVED 3300 "+c.IP(3), "GET", "b")
+		simtest.Refused(t, c, 0, "MOVED 3300 "+c.IP(3), "WATCH", "b")
 		wantLoading(t, c, 0, "1")
 		if nodes := simtest.Do(t, c, 0, "CLUSTER", "NODES"); strings.Count(nodes, "\n") != 6 {
 			t.Errorf("CLUSTER NODES: %s", nodes)
@@ -54,6 +55,11 @@ func TestNodeThatStartsAnswersLoading(t *testing.T) {
 		defer conn.Close()
 		if got, err := conn.Text("INCR", "b"); got != "2" {
 			t.Errorf("the standalone port answers %q, %v", got, err)
+		}
+		// ioredis sends nothing else while INFO says loading:1.
+		if got, err := conn.Text("INFO"); !strings.Contains(got, "\nloading:0") ||
+			!strings.Contains(got, "db0:keys=1,") {
+			t.Errorf("its INFO is %s, %v", got, err)
 		}
 
 		await()
@@ -73,6 +79,9 @@ func TestLoneNodeAnswersLoading(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
+		if err := conn.Do("WATCH", "b").Err; !strings.HasPrefix(fmt.Sprint(err), "LOADING") {
+			t.Errorf("WATCH: %v", err)
+		}
 		incr, publish := []string{"INCR", "b"}, []string{"PUBLISH", "news", "once"}
 		if err := conn.Pipeline(incr, incr)[0].Err; !strings.HasPrefix(fmt.Sprint(err), "LOADING") {
 			t.Errorf("nothing has run: %v", err)
@@ -85,6 +94,17 @@ func TestLoneNodeAnswersLoading(t *testing.T) {
 			t.Errorf("the same connection then gets %q, %v", got, err)
 		}
 	}, sim.Standalone()...)
+}
+
+// Tools that move slots would take a master's slot for empty.
+func TestNodeThatStartsCountsNoKeys(t *testing.T) {
+	simtest.Simulate(t, 1, 1, func(t *testing.T, c *sim.Cluster) {
+		simtest.Do(t, c, 0, "SET", "b", "1")
+		defer restartSlowly(t, c, 0)()
+		simtest.Refused(t, c, 0, "LOADING", "CLUSTER", "COUNTKEYSINSLOT", "3300")
+		simtest.Refused(t, c, 0, "LOADING", "CLUSTER", "GETKEYSINSLOT", "3300", "1")
+		simtest.Refused(t, c, 0, "LOADING", "CLUSTER", "SLOT-STATS", "ORDERBY", "key-count")
+	})
 }
 
 // A node says PONG only once it has applied a long log. Without a majority it cannot, and then

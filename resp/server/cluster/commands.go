@@ -48,6 +48,9 @@ type Command struct {
 
 	// Pure says that Run is short, never blocks and touches nothing.
 	Pure bool
+
+	// SeesKeys says that Run looks at the node's keys, so it must not run while they are loaded.
+	SeesKeys bool
 }
 
 // Flags that the commands have in common.

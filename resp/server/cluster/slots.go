@@ -46,18 +46,18 @@ func slotCommands() []Command {
 			Summary:    "Answers which slot a key belongs to",
 			Complexity: "O(N) for a name of N bytes",
 		}},
-		{Run: (*Handler).countKeys, Spec: &command.Spec{
+		{Run: (*Handler).countKeys, SeesKeys: true, Spec: &command.Spec{
 			Name: "countkeysinslot", Arity: 3, Flags: command.Stale, Since: "3.0.0",
 			Summary:    "Counts this node's keys of a slot",
 			Complexity: "O(1)",
 		}},
-		{Run: (*Handler).getKeys, Spec: &command.Spec{
+		{Run: (*Handler).getKeys, SeesKeys: true, Spec: &command.Spec{
 			Name: "getkeysinslot", Arity: 4, Flags: command.Stale, Since: "3.0.0",
 			Tips:       []string{vague},
 			Summary:    "Lists this node's keys of a slot",
 			Complexity: "O(N) for N keys answered",
 		}},
-		{Run: (*Handler).slotStats, Spec: &command.Spec{
+		{Run: (*Handler).slotStats, SeesKeys: true, Spec: &command.Spec{
 			Name: "slot-stats", Arity: -4, Flags: command.Stale | command.Loading, Since: "8.0.0",
 			Tips:       []string{vague, "request_policy:all_shards"},
 			Summary:    "Answers how many keys slots of this node's shard have, and what they cost",
