@@ -165,12 +165,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 		return err
 	}
 	site.Show(shown(n))
-	// Tools that start servers in containers wait for these words of redis-server.
-	log.Info("* Ready to accept connections", "version", config.Version,
-		"port", cfg.Network.Port, "tls-port", cfg.TLS.Port,
-		"standalone-port", cfg.Standalone.Port, "standalone-tls-port", cfg.Standalone.TLSPort,
-		"sentinel-port", cfg.Standalone.SentinelPort, "http-port", cfg.Network.HTTPPort, "id", n.Self())
-	notifySystemd(log, stateReady)
+	n.WhenLoaded(func() { sayReady(log, cfg, n) })
 	select {
 	case s := <-signals.started():
 		log.Info("stopping", "signal", s.String())
@@ -186,6 +181,16 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	n.Stop(ctx)
 	log.Info("stopped")
 	return err
+}
+
+// sayReady tells those who wait for the node that they will meet no LOADING.
+func sayReady(log *slog.Logger, cfg *config.Config, n *node.Node) {
+	// Tools that start servers in containers wait for these words of redis-server.
+	log.Info("* Ready to accept connections", "version", config.Version,
+		"port", cfg.Network.Port, "tls-port", cfg.TLS.Port,
+		"standalone-port", cfg.Standalone.Port, "standalone-tls-port", cfg.Standalone.TLSPort,
+		"sentinel-port", cfg.Standalone.SentinelPort, "http-port", cfg.Network.HTTPPort, "id", n.Self())
+	notifySystemd(log, stateReady)
 }
 
 // warnOfDump tells whoever has replaced a redis-server why its keys are not there. The current

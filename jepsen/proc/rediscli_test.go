@@ -32,6 +32,7 @@ func TestRedisCLI(t *testing.T) {
 		{"announced addresses", announced},
 		{"announced later", announcedLater},
 		{"starts that fail", failingStarts},
+		{"ready after loading", readyAfterLoading},
 		{"damaged identity", damagedIdentity},
 		{"slots on the move", moveSlots},
 		{"keys from and to redis-server", exchangeKeys},

@@ -104,6 +104,28 @@ func failingStarts(t *testing.T, server string) {
 	cli(t, c, at(c, 0, "MGET", "{a}", "a"), "1")
 }
 
+// readyAfterLoading restarts a node with a long log. Who waits for its line meets no LOADING.
+func readyAfterLoading(t *testing.T, server string) {
+	c := nodes(t, server, 1, "--cluster-enabled", "no")
+	startAll(t, c)
+	const slow = "for i = 1, 3e6 do end return redis.call('SET', KEYS[1], ARGV[1])"
+	for range 5 {
+		if err := c.Call(0, "EVAL", slow, "1", "a", strings.Repeat("x", 1<<20)).Err; err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := errors.Join(c.Signal(0, syscall.SIGKILL), c.Launch(0)); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "it is ready again", func() bool {
+		log, _ := os.ReadFile(c.Log(0))
+		return strings.Count(string(log), "* Ready to accept connections") == 2
+	})
+	if err := c.Call(0, "STRLEN", "a").Err; err != nil {
+		t.Error(err)
+	}
+}
+
 // damagedIdentity damages a node's cluster config file: the node must neither start as
 // somebody else nor lose anything, and go on when the file is mended.
 func damagedIdentity(t *testing.T, server string) {

@@ -29,6 +29,15 @@ func (n *Node) Loading() server.Loading {
 	return server.Loaded
 }
 
+// WhenLoaded calls f once the node no longer answers LOADING, unless it stops before that.
+func (n *Node) WhenLoaded(f func()) {
+	n.Background(func() {
+		if n.Until(n.Ctx, func() bool { return n.Loading() == server.Loaded }) {
+			f()
+		}
+	})
+}
+
 // entrance keeps clients waiting until open is called.
 type entrance struct {
 	opened chan struct{}
