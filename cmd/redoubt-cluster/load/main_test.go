@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/jepsen/tier"
 )
 
 // buildServer builds the server once for all tests.
@@ -25,9 +26,5 @@ func TestMain(m *testing.M) {
 // program returns the path of redoubt-server.
 func program(t *testing.T) string {
 	t.Helper()
-	path, err := buildServer()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return path
+	return tier.Server(t, func(string, ...string) (string, error) { return buildServer() })
 }
