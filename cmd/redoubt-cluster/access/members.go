@@ -46,9 +46,9 @@ func ParseMembers(text string) (all []Member, err error) {
 	return all, nil
 }
 
-// idLetters is the shortest id prefix that names a node. With shorter prefixes a mistyped port
+// IDLetters is the shortest id prefix that names a node. With shorter prefixes a mistyped port
 // could match an id, and the wrong node be removed.
-const idLetters = 6
+const IDLetters = 6
 
 // Find returns the one node with a port, an address, or an id that begins with name.
 func Find(all []Member, name string) (Member, error) {
@@ -56,14 +56,14 @@ func Find(all []Member, name string) (Member, error) {
 	var fitting []string
 	for _, m := range all {
 		if name == strconv.Itoa(m.Port) || name == m.Addr ||
-			len(name) >= idLetters && strings.HasPrefix(m.ID, name) {
+			len(name) >= IDLetters && strings.HasPrefix(m.ID, name) {
 			found, fitting = m, append(fitting, m.ID+" at "+m.Addr)
 		}
 	}
 	switch len(fitting) {
 	case 0:
 		return Member{}, fmt.Errorf("no node of the cluster has port or address %s, nor an id that "+
-			"begins so (at least %d letters)", name, idLetters)
+			"begins so (at least %d letters)", name, IDLetters)
 	case 1:
 		return found, nil
 	}

@@ -110,8 +110,6 @@ Examples:
 			&cli.IntFlag{Name: "replicas", HideDefault: true, Usage: "`NUMBER` of replicas of each"},
 			&cli.DurationFlag{Name: "wait", Value: time.Minute,
 				Usage: "`TIME` to wait for nodes that start, or for progress"},
-			// Nothing can be lost, so there is no question. Scripts for redis-cli answer one.
-			&cli.BoolFlag{Name: "yes", Hidden: true},
 		),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			addrs, err := parseAddrs(append(cmd.StringSlice("addr"), cmd.Args().Slice()...))

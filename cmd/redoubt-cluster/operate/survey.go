@@ -131,10 +131,6 @@ func checkSettled(s *health.Survey) error {
 	return nil
 }
 
-// idLetters is the shortest beginning of an id that names a node. With fewer a mistyped port could
-// match an id, and the wrong node be removed.
-const idLetters = 6
-
 // nodeName is a word of the command line that names nodes: a port, HOST:PORT, the beginning of an
 // id, or a HOST for all nodes of a machine.
 type nodeName struct {
@@ -162,7 +158,7 @@ func parseName(ctx context.Context, text string, machines bool) nodeName {
 }
 
 func looksLikeID(text string) bool {
-	return len(text) >= idLetters && strings.Trim(text, "0123456789abcdef") == ""
+	return len(text) >= access.IDLetters && strings.Trim(text, "0123456789abcdef") == ""
 }
 
 // resolve returns the addresses of a host, those of IPv4 first; none if it is unknown.
@@ -203,7 +199,8 @@ func (name nodeName) one(found []*health.Node) (*health.Node, error) {
 	switch len(found) {
 	case 0:
 		return nil, fmt.Errorf("no node of the cluster has the port or address %q, nor an id that "+
-			"begins so (at least %d letters): redoubt-cluster status lists them", name.text, idLetters)
+			"begins so (at least %d letters): redoubt-cluster status lists them", name.text,
+			access.IDLetters)
 	case 1:
 		return found[0], nil
 	}
