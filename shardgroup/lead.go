@@ -3,7 +3,6 @@ package shardgroup
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -316,12 +315,14 @@ func (r *leaderTerm) send(ctx context.Context, changes ...slotmap.Change) {
 		case err == nil && c.Kind == slotmap.KindReportLeader:
 			r.answered.Store(now.Version)
 		case err != nil && !errors.Is(err, context.Canceled):
-			level := slog.LevelWarn
-			if c.Kind == slotmap.KindReportLeader {
-				level = slog.LevelInfo // harmless, and usual just after a restart
-			}
-			r.g.log.Log(ctx, level, "the metadata group did not take a change", "change", c.Kind,
-				"error", err)
+			r.g.logNotTaken(ctx, c, err)
 		}
 	}
+}
+
+// logNotTaken logs a change that has failed, and will be tried again. That is for verbose,
+// since the node reports a metadata group without a leader, and a group that stays unsettled.
+func (g *Group) logNotTaken(ctx context.Context, c slotmap.Change, err error) {
+	g.log.Log(ctx, replica.LevelVerbose, "the metadata group did not take a change",
+		"change", c.Kind, "error", err)
 }

@@ -83,6 +83,6 @@ func (g *Group) moveWitness(ctx context.Context, m *slotmap.Map) {
 	g.log.Warn("the witness does not answer: moving it", "from", group.Witness, "to", to)
 	change := slotmap.SetWitness(group.ID, to).MadeBy(group.ID, g.opt.Generation)
 	if _, err := g.topology.Change(ctx, change); err != nil {
-		g.log.Warn("the metadata group did not take a change", "change", change.Kind, "error", err)
+		g.logNotTaken(ctx, change, err)
 	}
 }

@@ -112,8 +112,9 @@ func (v *verdict) check(h *preamble) error {
 	return nil
 }
 
-// errSilent means that the caller closed the connection without sending a preamble. It is not
-// logged: health checks do that, and so do nodes that look for their own address.
+// errSilent means that the caller left without sending a preamble, or the proof that it had
+// announced. It is not logged: health checks do that, nodes that look for their own address, and
+// nodes whose call has timed out.
 var errSilent = errors.New("the caller left without a word")
 
 // receive runs the callee's side of the handshake: it reads a preamble, lets judge decide, and
@@ -187,8 +188,14 @@ func authenticate(
 		return nil, err
 	}
 	_, proof, err := readMessage(conn, msgProof)
-	if err != nil {
-		return nil, authError(h, "the caller gave no proof of the %s, perhaps for want of one")
+	switch {
+	case err == nil:
+	case h.flags&flagSecret == 0:
+		return nil, authError(h, "this node has a %s and the caller has none")
+	case errors.Is(err, errMalformed):
+		return nil, authError(h, "the caller gave no proof of the %s")
+	default: // it has died, or one side was too slow
+		return nil, errSilent
 	}
 	if !hmac.Equal(proof, mac(secret, labelCaller, opening, challenge)) {
 		return nil, authError(h, "the caller has another %s than this node")

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"os"
 	"runtime"
@@ -335,6 +336,26 @@ func (f *fleet) transcript(name string, parts ...func(answer []byte) []byte) []b
 	}
 	rest, _ := io.ReadAll(c)
 	return append(all, rest...)
+}
+
+// A member whose call times out before its proof is not said to lack the key.
+func TestCallersThatGiveUpAreNotLogged(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		var log bytes.Buffer
+		f.log = slog.New(slog.NewTextHandler(&log, nil))
+		f.open("c", "b", "s")
+		const hasSecret = 1 << 2
+		for _, flags := range []byte{hasSecret, 0} {
+			c := f.rawDial("b")
+			_, _ = c.Write(opening(flags, 'r', "c", "a", "1", "b", "1"))
+			_, _ = c.Read(make([]byte, 100))
+			_ = c.Close()
+			synctest.Wait()
+			if got := log.String(); (got == "") != (flags == hasSecret) {
+				t.Errorf("with flags %d the log has %q", flags, got)
+			}
+		}
+	})
 }
 
 // With a secret, whoever has not proved that he knows it learns nothing from the bytes on the

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -190,7 +191,12 @@ func (p *peers) noteOutcome(serverID string, q *queue, count int, err error) {
 	p.mu.Unlock()
 	switch {
 	case err != nil && !failing && p.Ctx.Err() == nil:
-		p.Log.Warn("published messages do not reach a node", "server", serverID, "error", err)
+		level := slog.LevelWarn
+		if errors.Is(err, bus.ErrNotSent) { // a node that is not reached has a line of its own
+			level = LevelVerbose
+		}
+		p.Log.Log(p.Ctx, level, "published messages do not reach a node", "server", serverID,
+			"error", err)
 	case err == nil && before > 0:
 		p.Log.Info("published messages reach a node again", "server", serverID, "lost", before)
 	}
