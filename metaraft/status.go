@@ -51,7 +51,7 @@ func (m *Member) Pending() string {
 		const why = "the metadata group has no leader"
 		if w, ok := m.replica.Awaited(); ok && now != nil {
 			return why + ": " + w.Describe(now.NameOf) + ". Start what is down; " +
-				"if it is gone for good, see CLUSTER RECOVER"
+				"if it is gone for good, run redoubt-cluster recover"
 		}
 		return why
 	}

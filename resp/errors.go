@@ -118,7 +118,8 @@ const (
 	ErrUnblockedNewMaster = "UNBLOCKED force unblock from blocking operation, instance state " +
 		"changed (master -> replica?)"
 	ErrHeld = "TRYAGAIN This master is held before an entry at which its process dies. " +
-		"Restart it with more memory, or give the entry up with CLUSTER RECOVER"
+		"Restart it with more memory, or give the entry up with redoubt-cluster recover " +
+		"(CLUSTER RECOVER)"
 	ErrUnblockedByClient = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 )
 

@@ -28,7 +28,7 @@ const (
 
 // HoldAdvice tells an operator the two ways out of a hold.
 const HoldAdvice = "give a member of the group more memory and start it again, or give the " +
-	"entry up with CLUSTER RECOVER PREPARE and COMMIT"
+	"entry up with redoubt-cluster recover (CLUSTER RECOVER)"
 
 // ErrHoldOver is passed to Deps.Fail when the member must be reopened, since its hold has ended.
 var ErrHoldOver = errors.New("this member was held, and can go on")

@@ -13,7 +13,7 @@ import (
 
 // ErrMissedSteps refuses to give away the slots of a group of which HasMissedSteps is true.
 var ErrMissedSteps = errors.New("the rebuilt metadata group has missed that slots of this group " +
-	"were moved: settle them with CLUSTER RECOVER PREPARE METADATA")
+	"were moved: settle them with redoubt-cluster recover --metadata")
 
 // HasMissedSteps reports whether a group has acquired, staged or released a slot by a step that the
 // map does not know. The machine of a member may be behind its group's log: see CatchUp.

@@ -42,7 +42,7 @@ var (
 	// ErrSeized is returned when a slot is assigned that some group may have without the map's
 	// knowledge: see legacy.go.
 	ErrSeized = errors.New("slot may have an owner that the rebuilt metadata group does not know: " +
-		"settle that with CLUSTER RECOVER PREPARE METADATA")
+		"settle that with redoubt-cluster recover --metadata")
 	// ErrUnassigned is returned when a slot without an owner is to be handed over.
 	ErrUnassigned = errors.New("slot has no owner")
 	// ErrHandoffActive is returned when a slot is being handed over to another group already.

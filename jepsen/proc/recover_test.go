@@ -407,7 +407,7 @@ func recoverTwoMachines(o operator) {
 		}
 	}
 	lost := lose(t, c, gone...)
-	q := o.ask(recoverAt(c, g.witness), "left for later", "REPLICATE "+lost[0])
+	q := o.ask(recoverAt(c, g.witness), lost[0], "left for later", "a second plan follows")
 	_, _ = io.WriteString(q.in, "yes\n")
 	q.await("no node is spare")
 	startAgain(t, fresh, 0)

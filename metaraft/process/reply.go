@@ -34,7 +34,7 @@ func ClientError(err error) error {
 		return ReplyError("ERR " + text)
 	case errors.Is(err, metaraft.ErrNoLeader):
 		return fmt.Errorf("ERR %w: start the nodes that are down; CLUSTER GROUPS lists the voters. "+
-			"If most of those are gone for good, see CLUSTER RECOVER", err)
+			"If most of those are gone for good, run redoubt-cluster recover (CLUSTER RECOVER)", err)
 	}
 	return fmt.Errorf("ERR %w", err)
 }

@@ -280,8 +280,8 @@ func Advice(m *slotmap.Map, g *slotmap.Group) string {
 	}
 	switch {
 	case len(failed) > 0:
-		return fmt.Sprintf("start the failed nodes; if they are gone for good, send %s "+
-			"CLUSTER RECOVER PREPARE LOST %s", whom, joinIDs(failed))
+		return fmt.Sprintf("start the failed nodes; if they are gone for good, run redoubt-cluster "+
+			"recover, or send %s CLUSTER RECOVER PREPARE LOST %s", whom, joinIDs(failed))
 	case g.Generation > 0 && g.Seed == "" && g.Leader == "":
 		return "a TAKEOVER of release 0.2.0 is unfinished: send " + whom + " CLUSTER RECOVER PREPARE"
 	}

@@ -177,6 +177,15 @@ func (a *Access) Arguments() (words []string) {
 	return words
 }
 
+// FlagsFor returns the flags with which a suggested command reaches addr, but for the password.
+func (a *Access) FlagsFor(addr string) string {
+	words := append([]string{"--addr", addr}, a.Arguments()...)
+	for i, word := range words {
+		words[i] = show.Quote(word)
+	}
+	return strings.Join(words, " ")
+}
+
 // RedisCLI returns the flags that redis-cli needs to connect, each followed by a space.
 func (a *Access) RedisCLI() (words string) {
 	if a.Password != "" {

@@ -79,7 +79,8 @@ func (o *Operator) Replace(ctx context.Context, old string, addrs []string) erro
 		return err
 	}
 	if len(planMasters(o.survey, nil)) > 0 {
-		o.say("redoubt-cluster rebalance --only masters would spread the masters more evenly")
+		o.say("This would spread the masters more evenly:")
+		o.say("  redoubt-cluster rebalance --only masters %s", o.Access.FlagsFor(o.addr(o.observer())))
 	}
 	return nil
 }

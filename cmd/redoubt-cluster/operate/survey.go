@@ -121,7 +121,7 @@ func checkLeaders(s *health.Survey) (election error) {
 // checkSettled waits until every group has all its votes, and every node has the observer's map.
 func checkSettled(s *health.Survey) error {
 	if !s.Settled {
-		return waiting("not settled yet: %s", strings.Join(s.Unsettled, "; "))
+		return waiting("waiting for the groups to settle: %s", strings.Join(s.Unsettled, "; "))
 	}
 	for _, n := range s.Nodes {
 		if n.Report != nil && n.Report.MapVersion < s.MapVersion {

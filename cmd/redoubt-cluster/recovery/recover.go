@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -216,7 +217,7 @@ func (r *recovery) carryOut(ctx context.Context, v *survey, origins ...survivor)
 		}
 	}
 	for _, p := range plans {
-		fmt.Printf("\n%s\n", strings.Join(p, "\n  "))
+		fmt.Printf("\n%s\n", p.text(v.members))
 	}
 	question := "Carry this out?"
 	if len(v.lost) > 0 {
@@ -282,6 +283,26 @@ func (p plan) id() string {
 
 func (p plan) isForCluster() bool { return len(p) > 1 && strings.HasPrefix(p[1], "metadata:") }
 
+// text returns the plan as the operator reads it: with addresses for ids, unless nodes share
+// one, and without the commands that this program will send itself.
+func (p plan) text(members []access.Member) string {
+	var lines []string
+	for _, line := range p {
+		if head, _, found := strings.Cut(line, "a spare node needs"); found {
+			line = head + "a second plan follows, on a spare node"
+		}
+		lines = append(lines, line)
+	}
+	text := strings.Join(lines, "\n  ")
+	for _, m := range members {
+		shares := func(o access.Member) bool { return o.Addr == m.Addr && o.ID != m.ID }
+		if !slices.ContainsFunc(members, shares) {
+			text = strings.ReplaceAll(text, m.ID, show.Plain(m.Addr))
+		}
+	}
+	return text
+}
+
 // needBackup returns the slots of the lines that speak of a backup.
 func (p plan) needBackup() (all []slotmap.Range) {
 	for _, line := range p {
@@ -333,8 +354,14 @@ func (r *recovery) giveMember(ctx context.Context, v *survey, master access.Memb
 // awaitSpare has the operator add a node. The plan for the whole cluster has kept the group, so a
 // witness or a former member has its keys.
 func (r *recovery) awaitSpare(ctx context.Context, slots string) error {
+	host, port, _ := net.SplitHostPort(r.entry)
+	if net.ParseIP(host) == nil { // MEET takes no names
+		host = "IP-ADDRESS-OF-" + host
+	}
 	fmt.Printf("\nA copy of slots %s survives, but no node is spare to serve it.\n"+
-		"Start a new node, on any machine, and let it MEET the node at %s.\n", slots, r.entry)
+		"Start a new node, on any machine, and let it join (add does not work yet):\n"+
+		"  redis-cli %s-h NEW-HOST -p PORT CLUSTER MEET %s %s\n",
+		slots, r.access.RedisCLI(), show.Quote(host), port)
 	if err := r.confirm(ctx, "Has it joined?"); err != nil {
 		return err
 	}
@@ -457,10 +484,13 @@ func (r *recovery) report(v *survey) {
 	}
 	for _, n := range v.alive {
 		if len(n.Slots) > 0 && len(v.groupOf(n.ID)) == 1 {
-			fmt.Printf("The master at %s has no replica. Let a new node MEET it, "+
-				"and send that one\n  CLUSTER REPLICATE %s\n", n.Addr, n.ID)
+			fmt.Printf("The master at %s has no replica. Start a new node, and add it:\n"+
+				"  redoubt-cluster add NEW-HOST:PORT --replica-of %s %s\n",
+				n.Addr, show.Quote(n.Addr), r.access.FlagsFor(r.entry))
 		}
 	}
+	fmt.Printf("This tells what else is left to do:\n  redoubt-cluster status %s\n",
+		r.access.FlagsFor(r.entry))
 }
 
 // printBackup names the slots whose keys the committed plans have given up.
@@ -469,8 +499,8 @@ func (r *recovery) printBackup() {
 		return
 	}
 	slots := slotmap.FormatRanges(r.backup)
-	flags := fmt.Sprintf("--keep --slots %s --addr %s", slots, r.entry)
-	fmt.Printf("Slots %s need a backup. Load one, with the flags for password and TLS:\n"+
+	flags := fmt.Sprintf("--keep --slots %s %s", slots, r.access.FlagsFor(r.entry))
+	fmt.Printf("Slots %s need a backup. Load one:\n"+
 		"  redoubt-cluster restore DIRECTORY %s\nor from RDB files, all at once:\n"+
 		"  redoubt-cluster import FILE... %[2]s\n", slots, flags)
 }

@@ -27,6 +27,18 @@ func TestPlan(t *testing.T) {
 	}
 }
 
+func TestPlanNamesAddresses(t *testing.T) {
+	p := plan{"plan 7f3e: a new cluster of a2 a3; a1 can return only empty",
+		"0-99: a2 has a copy; it is left for later: a spare node needs CLUSTER REPLICATE a1, and so on"}
+	got := p.text([]access.Member{
+		{ID: "a1", Addr: "x:1"}, {ID: "a2", Addr: "y:1"}, {ID: "a3", Addr: "x:1"}})
+	want := "plan 7f3e: a new cluster of y:1 a3; a1 can return only empty\n" +
+		"  0-99: y:1 has a copy; it is left for later: a second plan follows, on a spare node"
+	if got != want {
+		t.Errorf("the plan reads:\n%s", got)
+	}
+}
+
 // Whatever a node answers, the slots that are read from it exist.
 func FuzzAnswers(f *testing.F) {
 	f.Add(somePlan)

@@ -3,6 +3,7 @@ package show
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v3"
@@ -53,6 +54,13 @@ func NoArguments(_ context.Context, cmd *cli.Command) error {
 	if !cmd.Args().Present() {
 		return nil
 	}
-	return WithStatus(fmt.Errorf("%s has no use for %q: %s -h lists its flags", cmd.Name,
-		cmd.Args().First(), cmd.FullName()), UsageStatus)
+	word, hint := cmd.Args().First(), cmd.FullName()+" -h lists its flags"
+	if strings.Contains(word, ":") && slices.ContainsFunc(cmd.Flags, isAddr) { // as in redis-cli
+		hint = "name a node with --addr " + Quote(word)
+	}
+	return WithStatus(fmt.Errorf("%s has no use for %q: %s", cmd.Name, word, hint), UsageStatus)
+}
+
+func isAddr(f cli.Flag) bool {
+	return slices.Contains(f.Names(), "addr")
 }

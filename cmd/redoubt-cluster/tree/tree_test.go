@@ -109,6 +109,7 @@ func TestUsageErrors(t *testing.T) {
 		"down now":           `no use for "now"`,
 		"wait --timeout 5":   "missing unit",
 		"wait --timout 5s":   "did you mean --timeout?",
+		"wait h:1":           "name a node with --addr h:1",
 		"wait h":             `no use for "h"`,
 		"up --maxmemory 1gb": "stand behind --",
 		"up --addr a:1":      "not defined",

@@ -12,7 +12,7 @@ import (
 // CLUSTER RECOVER and TAKEOVER. Package metaraft/recovery does the work.
 
 var errNoMetaLeader = process.ReplyError("ERR the metadata group has no leader: start its nodes, " +
-	"or, if most of them are gone for good, use CLUSTER RECOVER PREPARE")
+	"or, if most of them are gone for good, run redoubt-cluster recover (CLUSTER RECOVER)")
 
 // PrepareRecovery implements cluster.Recovery.
 func (ad *admin) PrepareRecovery(

@@ -158,9 +158,25 @@ func (j *judge) findDown() {
 	}
 	if j.s.Slots.Down == 0 && j.s.Metadata.Leader != "" { // otherwise no node can be replaced
 		f.Next += ". If it is gone for good, replace it"
-		f.Command = j.command("replace", j.addr(down[0]), "NEW-HOST:PORT")
+		f.Command = j.command("replace", j.replacement(down[0])...)
 	}
 	j.add(f)
+}
+
+// replacement returns the arguments of replace for a node that is down, or for its machine if that
+// has several nodes and none is up.
+func (j *judge) replacement(id slotmap.NodeID) []string {
+	machine := j.s.Node(id).Machine
+	args, dead := []string{machine}, machine != ""
+	for _, n := range j.s.Nodes {
+		if n.Machine == machine {
+			args, dead = append(args, "NEW-HOST:PORT"), dead && !n.Up && !n.Leaving
+		}
+	}
+	if dead && len(args) > 2 {
+		return args
+	}
+	return []string{j.addr(id), "NEW-HOST:PORT"}
 }
 
 // survives reports whether a group goes on without some of its members: a majority must be left,
