@@ -1,6 +1,6 @@
 package main
 
-// Failovers. Twenty clients write numbers that grow to keys of their own, all in slot 0, so that
+// Twenty clients write numbers that grow to keys of their own, all in slot 0, so that
 // only the master that goes away serves them. Over a new connection a client first reads its key:
 // what a failover loses is the end of what was written, and another write would hide it. For a kill
 // the time is counted until another node acknowledges a write that was sent after it; for a

@@ -1,6 +1,6 @@
 package main
 
-// Families. -what families runs redis-benchmark's own tests in their order, since some read what
+// -what families runs redis-benchmark's own tests in their order, since some read what
 // those before have written, and commands of the families that it has no test for. Hand-overs of
 // BLPOP are our own load: pairs of clients throw an element to each other, and each waits before
 // the other throws. Their time includes the half second for which the last of each pair waits in

@@ -3,7 +3,7 @@ package main
 // What commands take on a million keys or elements, and how long other clients of the node wait
 // meanwhile.
 //
-// Long commands. -what long runs each once, and beside it 400 SETs a second to other keys, until a
+// -what long runs each once, and beside it 400 SETs a second to other keys, until a
 // second after its answer. A failover, or a refused SET, ends the program with an error.
 
 import (

@@ -1,9 +1,8 @@
 package main
 
 // What metrics cost: nodes with an http-port that is scraped, beside nodes without one.
-//
-// Metrics. -what metrics gives that load to two groups of three in turn. One has no http-port; all
-// nodes of the other are scraped each second.
+// Two groups of three get the closed load of standalone.go in turn. All nodes of one are scraped
+// each second.
 
 import (
 	"cmp"

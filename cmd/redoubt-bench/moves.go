@@ -1,7 +1,6 @@
 package main
 
-// Slots that move: how long it takes, and how long writers wait meanwhile. Each number is of a
-// fresh cluster.
+// Slots that move: how long it takes, and how long writers wait meanwhile.
 //
 // Rebalancing begins with three masters that have a million keys of 100 bytes, and a fourth without
 // slots. The clock stops when the fourth has its share and all masters together have as many keys
@@ -9,7 +8,7 @@ package main
 // send 4000 SETs in a second in all, follow MOVED and ASK, and count their latencies from when each
 // was due, as the open load does.
 //
-// Slots that are busy. -what busyslots moves all slots of one master while a hundred clients write
+// -what busyslots moves all slots of one master while a hundred clients write
 // to nothing else, each as soon as it has its answer: so the rate is what the machine gives, and
 // the longest wait is that of the hand-over, with the way to the new master.
 
