@@ -15,7 +15,7 @@ func TestAdmit(t *testing.T) {
 	m := slotmap.NewMap("c", slotmap.Node{ID: "self", Incarnation: "1"}, slotmap.Group{ID: "g"})
 	m = apply(t, m,
 		slotmap.AddNode(slotmap.Node{ID: "peer", Incarnation: "2"}, slotmap.Group{ID: "h"}, nil, 0, 0))
-	known := New(m, identity.New(nil, &identity.Record{}), nil, nil)
+	known := New(m, identity.New(nil, &identity.Record{}), nil)
 	for _, c := range []struct {
 		node, incarnation string
 		admitted          string // the kinds of channels
