@@ -79,7 +79,8 @@ func (j *judge) findDiskFaults(id slotmap.NodeID, r *Report) {
 			"has failed to write a snapshot, so its log grows")
 	}
 	if n := r.Disk.SetAsideStores; n > 0 {
-		j.fault(StoresSetAside, id, "Import or remove them",
+		j.fault(StoresSetAside, id, "They are in set-aside/ in its data directory. "+
+			"Remove them if the cluster has all its data, else import them",
 			"has set aside stores that may be last copies: %d", n)
 	}
 }
