@@ -90,6 +90,7 @@ type status struct {
 	applied atomic.Uint64
 	begun   atomic.Uint64 // see VisibleIndex
 	safe    atomic.Uint64
+	changes atomic.Uint64
 	keys    atomic.Int64
 	expires atomic.Int64
 	mean    atomic.Int64 // DatabaseSize.MeanExpiry of database 0

@@ -266,13 +266,8 @@ func (f *Frozen) Index() uint64 { return f.state.index }
 // Changes returns the value of Machine.Changes at the freeze.
 func (f *Frozen) Changes() uint64 { return f.state.rev }
 
-// Changes counts the changes of keys since the group began. It waits for the entry that is being
-// applied.
-func (m *Machine) Changes() uint64 {
-	m.applying.RLock()
-	defer m.applying.RUnlock()
-	return m.keys.Rev()
-}
+// Changes counts the changes of keys since the group began.
+func (m *Machine) Changes() uint64 { return m.status.changes.Load() }
 
 // Keys returns the number of keys.
 func (f *Frozen) Keys() int { return f.keys.Len() }

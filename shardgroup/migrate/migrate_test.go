@@ -222,7 +222,8 @@ func TestLongAnswersComeInPortions(t *testing.T) {
 	}
 }
 
-// A migration whose source is down for days tells why it stands still, and leaves the log alone.
+// A migration whose source is down for days tells why it stands still, and leaves the log to the
+// finding that the node makes of that.
 func TestStandingMigrationsDoNotFillTheLog(t *testing.T) {
 	t.Parallel()
 	var lines bytes.Buffer
@@ -231,7 +232,7 @@ func TestStandingMigrationsDoNotFillTheLog(t *testing.T) {
 	for range 100 {
 		a.note(errors.New("the source has no leader"))
 	}
-	if n := strings.Count(lines.String(), "\n"); n != 1 {
+	if n := strings.Count(lines.String(), "\n"); n != 0 {
 		t.Errorf("the log has %d lines", n)
 	}
 	if p, ok := a.mv.ProgressOf("m"); !ok || p.Problem != "the source has no leader" {

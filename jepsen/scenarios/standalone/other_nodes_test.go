@@ -81,6 +81,7 @@ func TestKillReachesTheMaster(t *testing.T) {
 		runner.begin("EVAL_RO", endless, "1", key)
 		time.Sleep(time.Second)
 		p.refused("BUSY", "FUNCTION", "KILL")
+		onClusterPort(t, c, 3).must("CLUSTER", "HEALTH") // no report waits for the script
 		p.gets("OK", "SCRIPT", "KILL")
 		if got := runner.next(); !strings.Contains(got, "killed") {
 			t.Errorf("the script has ended with %s", got)
