@@ -27,6 +27,12 @@ func compareDescriptions(t *testing.T, s *servers) {
 				"cluster_digest_mismatches":      "ours: members found to differ",
 				"cluster_level":                  "ours: what all nodes know",
 				"cluster_level_waits_for":        "ours: nodes that know less",
+				"cluster_health":                 "ours: health",
+				"cluster_findings":               "ours: health",
+				"cluster_slots_down":             "ours: health",
+				"cluster_nodes_down":             "ours: health",
+				"cluster_metadata_has_leader":    "ours: health",
+				"cluster_node_ready":             "ours: health",
 			})
 			c.compareForms(t, proto)
 		})

@@ -122,7 +122,7 @@ func cutOfALogOnAFullDisk(t *testing.T, server string) {
 	check(t, c.Start(m))
 	eventually(t, "the former leader finds its disk full", func() bool {
 		log, _ := os.ReadFile(c.Log(m))
-		return strings.Contains(string(log), "full=true")
+		return strings.Contains(string(log), "code=disk-full")
 	})
 	settle(t, c)
 }
