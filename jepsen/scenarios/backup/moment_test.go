@@ -186,7 +186,15 @@ func TestCoordinatorDies(t *testing.T) {
 			master := c.Master(0)
 			coordinator := replicaOf(c, master)
 			c.MoveAway(10*time.Millisecond, coordinator)
-			w.mustBackUp(t, c, coordinator)
+			// The freezes of the dead coordinators may fill a master's limit until their leases end.
+			var err error
+			sim.Until(time.Minute, func() bool {
+				_, err = w.backUp(t, c, coordinator)
+				return err == nil || !strings.Contains(err.Error(), "other backups")
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
 			time.Sleep(100 * time.Millisecond)
 			w.longestWait()
 			var making sync.WaitGroup
