@@ -40,6 +40,9 @@ func (o *Operator) Remove(ctx context.Context, text string, alone bool) error {
 	found := name.among(o.survey.Nodes)
 	if len(found) == 0 {
 		if addr := o.findRemoved(ctx, name); addr != "" {
+			if err := o.settle(ctx); err != nil { // an interrupted run may not have waited
+				return err
+			}
 			return o.removedAlready(ctx, addr)
 		}
 	}
