@@ -552,6 +552,9 @@ func (c *Cluster) Unsettled() string {
 		if why := h.Node.Unsettled(); why != "" {
 			return fmt.Sprintf("host %d: %s", i, why)
 		}
+		if me := h.Node.Map().Node(h.Node.Self()); me != nil && me.Failed {
+			return fmt.Sprintf("host %d runs, and is still marked as failed", i)
+		}
 	}
 	if !c.All(c.hasLeadersMap) {
 		return "a host lacks the latest map"
