@@ -174,7 +174,7 @@ func (b *bench) read(ctx context.Context, v *servers, k readKind) error {
 	if k.replica && v.cluster {
 		t.prelude = "READONLY"
 	}
-	peak, err := closedLoad(ctx, []traffic{t}, b.lasting(readPeakTime))
+	peak, err := closedLoad(ctx, t, b.lasting(readPeakTime))
 	if err != nil {
 		return err
 	}

@@ -65,9 +65,11 @@ func (l latencies) rate() float64 { return float64(len(l.all)) / l.took.Seconds(
 type load struct {
 	clients int
 	rate    int // requests a second of all together; 0: each is due when the one before is answered
-	// connect makes client number i, which lasts until ctx ends; ask makes its next request.
-	connect func(ctx context.Context, i int) (ask func() error, err error)
+	connect connector
 }
+
+// connector makes client number i, which lasts until ctx ends; ask makes its next request.
+type connector func(ctx context.Context, i int) (ask func() error, err error)
 
 // during runs the load while work does.
 func (l load) during(ctx context.Context, work func(context.Context) error) (latencies, error) {
@@ -108,23 +110,18 @@ type traffic struct {
 	addr    string
 	prelude string // what each connection says first
 	request request
-	waits   bool // WAIT stands behind each request, and has a reply too
 	keys    int
 }
 
-// closedLoad sends a request on each connection as soon as the one before is answered. The
-// connections take the kinds of traffic in turn. A refusal is an error.
-func closedLoad(ctx context.Context, kinds []traffic, lasting time.Duration) (latencies, error) {
-	connect := func(ctx context.Context, i int) (func() error, error) {
-		t, replies := kinds[i%len(kinds)], 1
-		if t.waits {
-			replies++
-		}
+// closedLoad sends a request on each connection as soon as the one before is answered. A refusal
+// is an error.
+func closedLoad(ctx context.Context, t traffic, lasting time.Duration) (latencies, error) {
+	connect := func(ctx context.Context, _ int) (func() error, error) {
 		w, err := openWire(ctx, t.addr, t.prelude)
 		var buf []byte
 		return func() error {
 			buf = t.request(buf[:0], rand.IntN(t.keys))
-			return w.exchange(buf, replies)
+			return w.exchange(buf, 1)
 		}, err
 	}
 	seen, err := load{clients: loadConns, connect: connect}.during(ctx, waiting(lasting))

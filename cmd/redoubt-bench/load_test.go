@@ -139,14 +139,14 @@ func TestLoadsEnd(t *testing.T) {
 			t.Errorf("open load, %s: %v", c.name, err)
 		}
 	}
-	_, err := closedLoad(t.Context(), []traffic{gets(refusing, "")}, 500*time.Millisecond)
+	_, err := closedLoad(t.Context(), gets(refusing, ""), 500*time.Millisecond)
 	if !errors.As(err, new(refusal)) {
 		t.Errorf("closed load: %v", err)
 	}
-	if _, err := closedLoad(short(), []traffic{gets(silent, "")}, time.Minute); err == nil {
+	if _, err := closedLoad(short(), gets(silent, ""), time.Minute); err == nil {
 		t.Error("closed load was not interrupted")
 	}
-	if l, err := closedLoad(t.Context(), []traffic{gets(standIn(t, ok), "")},
+	if l, err := closedLoad(t.Context(), gets(standIn(t, ok), ""),
 		50*time.Millisecond); err != nil || l.rate() <= 0 {
 		t.Errorf("closed load: %v/s, %v", l.rate(), err)
 	}

@@ -67,7 +67,8 @@ type mode struct {
 	summary string
 	choices []string // what -only chooses from
 	rounds  bool     // -rounds has a meaning
-	noRedis bool     // redis-server has no such command
+	noRedis bool     // redis-server is not measured
+	valkey  bool     // Valkey is
 }
 
 // modes are in the order of the usage text.
@@ -77,11 +78,13 @@ func modes() []mode {
 			summary: "requests a second of a master with two replicas"},
 		{name: "cpu", run: (*bench).cpu, choices: ids(workloads()), rounds: true,
 			summary: "CPU seconds for a million of them, on the master and on a replica"},
-		{name: "cluster", run: (*bench).cluster, choices: ids(clusterWorkloads()), rounds: true,
-			summary: "requests a second, CPU time and p99 of three masters with a replica each"},
-		{name: "standalone", run: (*bench).standalone, choices: patternIDs(), rounds: true,
+		{name: "cluster", run: (*bench).cluster, choices: patternIDs(clusterPatterns()),
+			rounds: true, noRedis: true, valkey: true,
+			summary: "three masters with a replica each, beside Valkey with WAITAOF and without"},
+		{name: "standalone", run: (*bench).standalone, choices: patternIDs(patterns()), rounds: true,
 			summary: "the standalone port beside the cluster port, and twemproxy if it is installed"},
-		{name: "metrics", run: (*bench).metrics, choices: patternIDs(), rounds: true, noRedis: true,
+		{name: "metrics", run: (*bench).metrics, choices: patternIDs(patterns()), rounds: true,
+			noRedis: true,
 			summary: "requests a second with a scrape of /metrics each second, and without http-port"},
 		{name: "groups", run: (*bench).groups, choices: ids(workloads()),
 			summary: "requests a second and CPU time, from one to eight groups"},
@@ -149,6 +152,8 @@ func (b *bench) parse(args []string) (err error) {
 		`redoubt-server, or "none"`)
 	other := f.String("other", "none", "redoubt-server of another build, to be measured too")
 	redis := f.String("redis", "redis-server", `redis-server to compare with, or "none"`)
+	valkey := f.String("valkey", installed(self, "valkey-server"),
+		`valkey-server for -what cluster, or "none"; scripts/newer.sh installs one`)
 	if err := f.Parse(args); err != nil {
 		return err
 	}
@@ -168,11 +173,24 @@ func (b *bench) parse(args []string) (err error) {
 	if b.mode.noRedis {
 		*redis = "none"
 	}
+	if !b.mode.valkey {
+		*valkey = "none"
+	}
 	b.extra = f.Args()
 	b.dir, err = filepath.Abs(*dir)
 	return cmp.Or(err, b.find([]system{
-		{redisName, *redis}, {"Redoubt", *redoubt}, {"the other build", *other},
+		{redisName, *redis}, {valkeyName, *valkey}, {redoubtName, *redoubt}, {otherName, *other},
 	}))
+}
+
+// installed returns the server that scripts/newer.sh has put beside this program, or else its bare
+// name, for the PATH.
+func installed(self, server string) string {
+	found, _ := filepath.Glob(filepath.Join(filepath.Dir(self), server+"-*", "bin", server))
+	if found == nil {
+		return server
+	}
+	return found[len(found)-1]
 }
 
 func usage(f *flag.FlagSet) {

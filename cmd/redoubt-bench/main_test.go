@@ -30,6 +30,9 @@ func TestSettings(t *testing.T) {
 		"-redis none":                 "throughput 1 3 3 [] [] [{Redoubt /bin/sh}]",
 		"-what largekey -redis /no":   "largekey 1 3 3 [] [] [{Redoubt /bin/sh}]",
 
+		"-valkey /no":                   "throughput 1 3 3 [] [] " + both,
+		"-what cluster -valkey /bin/sh": "cluster 1 3 3 [] [] [{Valkey /bin/sh} {Redoubt /bin/sh}]",
+
 		"-redoubt none -other /bin/sh": "throughput 1 3 3 [] [] " +
 			"[{redis-server /bin/sh} {the other build /bin/sh}]",
 	} {

@@ -78,25 +78,47 @@ func (c *comparison) add(system, title string, value float64) {
 // table has a row with the medians of each system, and for all but the first a row with the ratios
 // to the first.
 func (c *comparison) table() [][]string {
-	rows := [][]string{append([]string{c.unit}, c.titles...)}
-	var ratios [][]string
-	for _, system := range c.systems {
-		medians, to := []string{system}, []string{system + " / " + c.systems[0]}
-		for _, title := range c.titles {
-			values := c.values[[2]string{system, title}]
-			medians = append(medians, c.format(median(values)))
-			to = append(to, ratio(values, c.values[[2]string{c.systems[0], title}]))
-		}
-		rows, ratios = append(rows, medians), append(ratios, to)
+	var pairs [][2]string
+	for _, system := range c.systems[1:] {
+		pairs = append(pairs, [2]string{system, c.systems[0]})
 	}
-	return append(rows, ratios[1:]...)
+	return c.tableWith(pairs)
+}
+
+// tableWith has the ratios of these pairs of systems instead, where both were measured.
+func (c *comparison) tableWith(pairs [][2]string) [][]string {
+	rows := [][]string{append([]string{c.unit}, c.titles...)}
+	for _, system := range c.systems {
+		rows = append(rows, c.row(system, func(title string) string {
+			if values := c.values[[2]string{system, title}]; values != nil {
+				return c.format(median(values))
+			}
+			return "-"
+		}))
+	}
+	for _, p := range pairs {
+		if slices.Contains(c.systems, p[0]) && slices.Contains(c.systems, p[1]) {
+			rows = append(rows, c.row(p[0]+" / "+p[1], func(title string) string {
+				return ratio(c.values[[2]string{p[0], title}], c.values[[2]string{p[1], title}])
+			}))
+		}
+	}
+	return rows
+}
+
+func (c *comparison) row(name string, cell func(title string) string) []string {
+	cells := []string{name}
+	for _, title := range c.titles {
+		cells = append(cells, cell(title))
+	}
+	return cells
 }
 
 // ratio is the median of the rounds' ratios, for only what was measured one after the other is
 // comparable on a machine that others use too.
 func ratio(ours, theirs []float64) string {
 	var ratios []float64
-	for i := range ours {
+	for i := range min(len(ours), len(theirs)) {
 		if theirs[i] > 0 {
 			ratios = append(ratios, ours[i]/theirs[i])
 		}

@@ -25,7 +25,15 @@ import (
 // system is a program to be compared with others.
 type system struct{ name, path string }
 
-const redisName = "redis-server"
+const (
+	redisName   = "redis-server"
+	valkeyName  = "Valkey"
+	redoubtName = "Redoubt"
+	otherName   = "the other build"
+)
+
+// rival reports whether it is redis-server or one of its successors.
+func (s system) rival() bool { return s.name != redoubtName && s.name != otherName }
 
 // shape is how many masters there are, how many replicas each has, and how they are started.
 type shape struct {
@@ -86,15 +94,15 @@ func (b *bench) with(ctx context.Context, sys system, s shape, measure func(*ser
 
 // start starts nodes that sync every write, and waits until all of them serve.
 func (b *bench) start(ctx context.Context, sys system, s shape) (*servers, error) {
-	v := &servers{shape: s, name: sys.name, redis: sys.name == redisName, keys: usualKeys}
+	v := &servers{shape: s, name: sys.name, redis: sys.rival(), keys: usualKeys}
 	args := s.redisArgs
 	switch {
 	case !v.redis:
 		v.cluster, args = true, slices.Concat(s.redoubtArgs, b.extra)
-	case s.cluster:
-		v.name = "Redis Cluster"
-	default:
+	case !s.cluster:
 		args = append([]string{"--cluster-enabled", "no"}, args...)
+	case sys.name == redisName:
+		v.name = "Redis Cluster"
 	}
 	dir, err := os.MkdirTemp(b.dir, "redoubt-bench-")
 	if err != nil {

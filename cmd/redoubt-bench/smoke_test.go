@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 )
 
@@ -84,5 +85,23 @@ func TestMetricsOfRealServers(t *testing.T) {
 	if strings.Count(out.String(), "scraped each second / without http-port") != 2 ||
 		strings.Contains(out.String(), "| 0 |") {
 		t.Errorf("the tables are\n%s", &out)
+	}
+}
+
+// TestClusterOfRealServers measures beside Valkey, which gets no WAITAOF from a lone connection.
+func TestClusterOfRealServers(t *testing.T) {
+	args := []string{"-what", "cluster", "-only", "set1,set50p16,get50", "-rounds", "1",
+		"-n", "0.001", "-dir", t.TempDir(), "-redoubt", tier.Server(t, proc.Build),
+		"-valkey", redis.Valkey9.Path(t, "valkey-server"), "--", "--cluster-node-timeout", "5000"}
+	var out bytes.Buffer
+	if err := run(t.Context(), args, &out, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]int{
+		"| Redoubt / Valkey with WAITAOF | Redoubt / Valkey |": 2, "| - |": 10, "| 0 |": 0,
+	} {
+		if n := strings.Count(out.String(), text); n != want {
+			t.Errorf("%q is there %d times, not %d, in\n%s", text, n, want, &out)
+		}
 	}
 }

@@ -47,8 +47,8 @@ func patterns() []pattern {
 	}
 }
 
-func patternIDs() (ids []string) {
-	for _, p := range patterns() {
+func patternIDs(all []pattern) (ids []string) {
+	for _, p := range all {
 		ids = append(ids, p.id)
 	}
 	return ids
@@ -170,6 +170,13 @@ type hashTag struct {
 	set, get request
 }
 
+func (t hashTag) request(write bool) request {
+	if write {
+		return t.set
+	}
+	return t.get
+}
+
 func (s shape) taggedKeys(tags int) (keys taggedKeys) {
 	for i := range tags {
 		tag := fmt.Sprintf("{%04x}", i)
@@ -181,6 +188,11 @@ func (s shape) taggedKeys(tags int) (keys taggedKeys) {
 		keys = append(keys, t)
 	}
 	return keys
+}
+
+// of returns the keys of one master.
+func (keys taggedKeys) of(master int) taggedKeys {
+	return slices.DeleteFunc(slices.Clone(keys), func(t hashTag) bool { return t.master != master })
 }
 
 // fill writes every key.
@@ -207,11 +219,7 @@ func (keys taggedKeys) run(ctx context.Context, w way, p pattern, d time.Duratio
 				if i == 0 || !p.oneTag {
 					tag = keys[rand.IntN(len(keys))]
 				}
-				r := tag.get
-				if p.write {
-					r = tag.set
-				}
-				c.add(tag.master, r, rand.IntN(keysPerTag))
+				c.add(tag.master, tag.request(p.write), rand.IntN(keysPerTag))
 			}
 			if err := c.exchange(); err != nil {
 				return errors.New(err.Error()) // no refusal: further replies have not been read
@@ -219,6 +227,11 @@ func (keys taggedKeys) run(ctx context.Context, w way, p pattern, d time.Duratio
 			return nil
 		}, err
 	}
+	return p.during(ctx, connect, d)
+}
+
+// during lets the pattern's clients send one pipeline after the other for some time.
+func (p pattern) during(ctx context.Context, connect connector, d time.Duration) (sample, error) {
 	seen, err := load{clients: p.clients, connect: connect}.during(ctx, waiting(d))
 	s := seen.sample()
 	s.requests, s.rate = s.requests*p.pipeline, s.rate*float64(p.pipeline)

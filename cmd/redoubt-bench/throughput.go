@@ -16,8 +16,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/redoubtdb/redoubt/resp/client"
 )
 
 // workload is one column of a table.
@@ -44,11 +42,6 @@ func workloads() []workload {
 	}
 }
 
-func clusterWorkloads() []workload {
-	return append(workloads(),
-		workload{id: "setwait50", title: "SET 50 conn., with WAIT 1", drive: (*bench).confirmed})
-}
-
 func ids(all []workload) (ids []string) {
 	for _, w := range all {
 		ids = append(ids, w.id)
@@ -71,7 +64,7 @@ type sample struct {
 }
 
 // results are the figures of all samples.
-type results struct{ rate, p99, cpu, masterCPU, replicaCPU *comparison }
+type results struct{ rate, masterCPU, replicaCPU *comparison }
 
 func (b *bench) throughput(ctx context.Context) error {
 	r, err := b.inRounds(ctx, groupOfThree(), b.fillForBenchmark, workloads())
@@ -89,23 +82,13 @@ func (b *bench) cpu(ctx context.Context) error {
 	return cmp.Or(b.printTable(r.masterCPU.table()), b.printTable(r.replicaCPU.table()))
 }
 
-func (b *bench) cluster(ctx context.Context) error {
-	r, err := b.inRounds(ctx, threeMasters(), b.fillForBenchmark, clusterWorkloads())
-	if err != nil {
-		return err
-	}
-	return cmp.Or(b.printTable(r.rate.table()), b.printTable(r.cpu.table()),
-		b.printTable(r.p99.table()))
-}
-
 // inRounds starts and prepares all systems, and runs every workload against them in turn.
 func (b *bench) inRounds(
 	ctx context.Context, s shape, prepare func(context.Context, *servers) error, all []workload,
 ) (results, error) {
 	const cost = "CPU s per million requests, "
 	r := results{
-		compare("requests/s", thousands), compare("p99, ms", twoDigits),
-		compare(cost+"all nodes", twoDigits), compare(cost+"master", twoDigits),
+		compare("requests/s", thousands), compare(cost+"master", twoDigits),
 		compare(cost+"replica", twoDigits),
 	}
 	var started []*servers
@@ -129,8 +112,6 @@ func (b *bench) inRounds(
 					return r, fmt.Errorf("%v: %w; the first node's log ends with:\n%s", v, err, v.LogTail(0))
 				}
 				r.rate.add(v.name, w.title, got.rate)
-				r.p99.add(v.name, w.title, got.p99)
-				r.cpu.add(v.name, w.title, got.cpu)
 				r.masterCPU.add(v.name, w.title, got.masterCPU)
 				r.replicaCPU.add(v.name, w.title, got.replicaCPU)
 				b.note("round %d  %-26s %-15s %10s/s  %7.2f CPU s per million  p99 %.2f ms",
@@ -243,22 +224,6 @@ func parseNumber(text string) float64 {
 		return math.NaN()
 	}
 	return n
-}
-
-// confirmedTime is how long each measurement of confirmed writes lasts at scale 1.
-const confirmedTime = 3 * time.Second
-
-// confirmed writes with SET and WAIT 1 in one pipeline, which redis-benchmark cannot: so a client
-// of Redis asks for what Redoubt's SET gives by itself, a write that two nodes have. Both count as
-// one request.
-func (b *bench) confirmed(ctx context.Context, v *servers, _ workload) (sample, error) {
-	var kinds []traffic
-	for i := range v.masters {
-		kinds = append(kinds, traffic{addr: v.Addr(i), keys: v.keys / v.masters, waits: true,
-			request: numbered(client.AppendCommand(set(v.ownTag(i)), "WAIT", "1", "0"))})
-	}
-	seen, err := closedLoad(ctx, kinds, b.lasting(confirmedTime))
-	return seen.sample(), err
 }
 
 func (l latencies) sample() sample {

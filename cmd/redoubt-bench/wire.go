@@ -110,6 +110,23 @@ func (w *wire) exchange(requests []byte, replies int) error {
 	return err
 }
 
+// expect reads replies, which must be these very bytes.
+func (w *wire) expect(want []byte) error {
+	for len(want) > 0 {
+		if _, err := w.rd.Peek(1); err != nil {
+			return err
+		}
+		got, _ := w.rd.Peek(min(len(want), w.rd.Buffered())) // they have come
+		if !bytes.HasPrefix(want, got) {
+			got, _ = w.rd.Peek(w.rd.Buffered())
+			return fmt.Errorf("the reply is %.200q, not %.40q", got, want)
+		}
+		n, _ := w.rd.Discard(len(got))
+		want = want[n:]
+	}
+	return nil
+}
+
 // refusal is an error reply: the connection is in order.
 type refusal string
 
