@@ -46,13 +46,12 @@ func (f *Frozen) WriteBackup(w io.Writer) error {
 	}
 	out := rdb.NewWriter(w)
 	out.Header(f.fileVersion())
-	writeKey, dbs := liveKeyWriter(out, f.state.now), f.databases()
-	for i, db := range dbs {
+	writeKey := liveKeyWriter(out, f.state.now)
+	for _, db := range f.databases() {
 		out.SelectDB(int(db.Number))
-		for j := 0; j < len(db.Dicts) && out.Err() == nil; j++ {
-			d := &db.Dicts[j]
-			if i == len(dbs)-1 {
-				f.keys.ReleaseBelow(d.Slot)
+		for d := range f.keys.Consume(&db) {
+			if out.Err() != nil {
+				break
 			}
 			if served[d.Slot] {
 				d.Each(writeKey)

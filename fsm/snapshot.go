@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"iter"
 	"slices"
 	"strconv"
 
@@ -38,17 +39,19 @@ const (
 )
 
 // WriteTo writes the snapshot and returns its size. Equal states give equal bytes.
-func (f *Frozen) WriteTo(w io.Writer) (int64, error) { return f.write(w, func(uint16) {}) }
+func (f *Frozen) WriteTo(w io.Writer) (int64, error) { return f.write(w, f.keys.Read) }
 
 // WriteAndRelease writes the snapshot, and releases each slot as soon as it is written.
 func (f *Frozen) WriteAndRelease(w io.Writer) error {
 	defer f.Release()
-	_, err := f.write(w, f.keys.ReleaseBelow)
+	_, err := f.write(w, f.keys.Consume)
 	return err
 }
 
-// write writes the snapshot. It calls passed(slot) once it has finished with all lower slots.
-func (f *Frozen) write(w io.Writer, passed func(slot uint16)) (int64, error) {
+// write writes the snapshot. dicts yields the dictionaries of a database.
+func (f *Frozen) write(
+	w io.Writer, dicts func(*keyspace.FrozenDB) iter.Seq[*keyspace.FrozenDict],
+) (int64, error) {
 	out := rdb.NewWriter(w)
 	out.Header(f.fileVersion())
 	f.writeState(out)
@@ -56,11 +59,9 @@ func (f *Frozen) write(w io.Writer, passed func(slot uint16)) (int64, error) {
 	run := newRunBuffer(out)
 	run.digest.state(&f.state)
 	run.digest.stages(stages)
-	dbs := f.databases()
-	for _, db := range dbs[:len(dbs)-1] {
-		run.database(&db, func(uint16) {})
+	for _, db := range f.databases() {
+		run.database(&db, dicts(&db))
 	}
-	run.database(&dbs[len(dbs)-1], passed)
 	err := out.Err()
 	if err == nil {
 		auxNumber(out, auxDigest, f.state.seal(run.digest.sum))
@@ -117,14 +118,13 @@ func auxNumber(out *rdb.Writer, name string, n uint64) {
 	out.Aux(name, strconv.AppendUint(nil, n, 10))
 }
 
-// database writes a database, and calls begins before each slot.
-func (b *runBuffer) database(db *keyspace.FrozenDB, begins func(slot uint16)) {
+// database writes a database with its dictionaries.
+func (b *runBuffer) database(db *keyspace.FrozenDB, dicts iter.Seq[*keyspace.FrozenDict]) {
 	b.out.SelectDB(int(db.Number))
 	b.out.ResizeDB(db.Keys, db.Expires)
 	b.digest.database(db.Number)
-	for i := range db.Dicts {
-		begins(db.Dicts[i].Slot)
-		if b.slot(&db.Dicts[i]); b.out.Err() != nil {
+	for d := range dicts {
+		if b.slot(d); b.out.Err() != nil {
 			return
 		}
 	}

@@ -6,9 +6,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"weak"
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
@@ -244,5 +247,34 @@ func TestCheckOfALongStringTakesLittleMemory(t *testing.T) {
 	took := allocatedBy(func() { err = CheckSnapshot(bytes.NewReader(file)) })
 	if err != nil || took > len(file)*5/2 {
 		t.Errorf("the check of %d bytes has allocated %d: %v", len(file), took, err)
+	}
+}
+
+// A snapshot does not keep the old values of the keys that it has written.
+func TestSnapshotLetsGoOfWhatIsWritten(t *testing.T) {
+	const keys = 100
+	r := newRig(t)
+	set := func(value string) {
+		for i := range keys {
+			r.do(r.in(uint32(i%2), "SET k"+strconv.Itoa(i)+" "+value))
+		}
+	}
+	set(strings.Repeat("x", 16<<10))
+	f := r.m.Freeze()
+	var old []weak.Pointer[keyspace.String]
+	for database := range uint32(2) {
+		f.keys.Each(database, func(_ []byte, v keyspace.Value, _ int64) {
+			old = append(old, weak.Make(v.(*keyspace.String)))
+		})
+	}
+	set("new")
+	out := busyBuffer{meanwhile: func() {
+		runtime.GC()
+		old = slices.DeleteFunc(old, func(p weak.Pointer[keyspace.String]) bool {
+			return p.Value() == nil
+		})
+	}}
+	if err := f.WriteAndRelease(&out); err != nil || len(old) > keys/10 {
+		t.Errorf("at its last write it holds %d of %d old values; %v", len(old), keys, err)
 	}
 }

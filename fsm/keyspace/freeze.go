@@ -1,6 +1,8 @@
 package keyspace
 
 import (
+	"iter"
+	"slices"
 	"sync/atomic"
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace/dense"
@@ -167,6 +169,34 @@ type DictVersion = dense.Version[record]
 // Version identifies the dictionary's state. One that is taken right after Freeze differs from any
 // that is taken after a later write.
 func (d *Dict) Version() DictVersion { return d.dense.Version() }
+
+// Read yields the dictionaries of a database, by slot.
+func (*Frozen) Read(db *FrozenDB) iter.Seq[*FrozenDict] {
+	return func(yield func(*FrozenDict) bool) {
+		for i := 0; i < len(db.Dicts) && yield(&db.Dicts[i]); i++ {
+		}
+	}
+}
+
+// Consume is Read for the only reader, which takes the databases in order. Each dictionary is
+// released once it was yielded, so that the values which have been replaced since the freeze can be
+// collected.
+func (f *Frozen) Consume(db *FrozenDB) iter.Seq[*FrozenDict] {
+	isLast := !slices.ContainsFunc(f.dbs, func(other FrozenDB) bool {
+		return other.Number > db.Number && other.Keys > 0
+	})
+	return func(yield func(*FrozenDict) bool) {
+		for d := range f.Read(db) {
+			if isLast {
+				f.ReleaseBelow(d.Slot)
+			}
+			if !yield(d) {
+				return
+			}
+			d.dense = dense.Array[record]{}
+		}
+	}
+}
 
 // ReleaseBelow ends the freeze of the slots below slot, in all databases, so that writes to them
 // need no copies. Most of the garbage that a snapshot makes is those copies.
