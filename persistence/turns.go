@@ -24,6 +24,7 @@ var _ YieldingSink = (*snapshotSink)(nil)
 func (k *snapshotSink) Yield() {
 	k.turns = &turns{
 		pauseFactor: pauseFactorOn(runtime.NumCPU()), awaitGC: collector.NewWatch().Await,
+		hurries: collector.NewGrowth().IsCostly,
 	}
 }
 
@@ -44,10 +45,14 @@ func pauseFactorOn(processors int) int {
 // processor, a job that runs for seconds delays a request by a time slice at each of the request's
 // dozen steps; short turns delay it little. The job also waits during garbage collection. A nil
 // *turns never pauses.
+//
+// A snapshot keeps the old values of the keys that change before it has written them. So it does
+// not pause while that takes memory which the node lacks.
 type turns struct {
 	pauseFactor int                   // the ratio of a pause to the turn before it
 	since       time.Time             // start of the current turn; zero between turns
 	awaitGC     func(context.Context) // waits while garbage is collected
+	hurries     func() bool           // reports whether pauses are to be left out
 }
 
 // pause ends a turn, if it was long enough.
@@ -56,8 +61,10 @@ func (t *turns) pause() {
 		return
 	}
 	if pause := time.Since(t.since) * time.Duration(t.pauseFactor); pause >= minPause {
-		time.Sleep(pause)
-		t.awaitGC(context.Background())
+		if !t.hurries() {
+			time.Sleep(pause)
+			t.awaitGC(context.Background())
+		}
 		t.since = time.Time{}
 	}
 }

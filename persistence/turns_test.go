@@ -29,8 +29,13 @@ func TestTurns(t *testing.T) {
 			600 * time.Microsecond, 2 * pieces * 600 * time.Microsecond},
 		{"few processors", &turns{pauseFactor: pauseFactorOn(2), awaitGC: noGC},
 			400 * time.Microsecond, 4 * pieces * 400 * time.Microsecond},
+		{"memory is short", &turns{pauseFactor: 1, hurries: func() bool { return true }},
+			5 * time.Millisecond, pieces * 5 * time.Millisecond},
 		{"nobody waits for others", nil, 5 * time.Millisecond, pieces * 5 * time.Millisecond},
 	} {
+		if c.turns != nil && c.turns.hurries == nil {
+			c.turns.hurries = func() bool { return false }
+		}
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			r := &yieldingReader{bytes.NewReader(make([]byte, pieces)), c.turns}
