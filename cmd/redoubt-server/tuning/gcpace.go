@@ -1,6 +1,7 @@
 package tuning
 
 import (
+	"math"
 	"math/rand/v2"
 	"os"
 	"runtime"
@@ -13,8 +14,10 @@ import (
 
 // How much garbage may accumulate between two collections. Go's default, GOGC=100, collects a small
 // heap all the time, so here a small heap may grow by a fixed amount (gcRoomBytes). The setting is
-// recomputed from the live heap after each collection. With maxmemory the heap is kept within 1.25
-// times maxmemory plus gcRoomBytes, but may always grow by gcLowPercent.
+// recomputed from the live heap after each collection. A collection costs by the bytes that hold
+// pointers, so a heap of long strings is collected cheaply, and gets less room (gcScanFactor). With
+// maxmemory the heap is kept within 1.25 times maxmemory plus gcRoomBytes. It may always grow by
+// gcLowPercent, or the collector would run all the time.
 //
 // The runtime begins a collection just in time for the recent rate of allocation. If a command then
 // allocates tens of megabytes, all goroutines have to assist until the collection is over, a tenth
@@ -28,30 +31,37 @@ import (
 // collects a large heap before that, at a random age.
 const (
 	gcRoomBytes    = 64 << 20
-	gcMinPercent   = 100
 	gcLargePercent = 150 // of a heap of largeHeapBytes or more
 	gcDuePercent   = 90  // growth of such a heap at which the node begins a collection
 	gcDueSpread    = 10  // random deviation from gcDuePercent, in either direction
 	gcMaxPercent   = 800
-	gcLowPercent   = 25 // near maxmemory
+	gcScanFactor   = 32 // bytes of room for each byte that a collection scans
+	gcCheapPercent = 25 // however little it scans
+	gcLowPercent   = 10 // near maxmemory
 
 	gcMinAge = 80 * time.Second
 	gcMaxAge = 115 * time.Second
 )
 
-// gcPercent returns the GOGC value for a live heap of this size. A maxmemory of 0 means no limit.
-func gcPercent(liveBytes, maxmemory uint64) int {
-	if liveBytes == 0 {
+// gcPercent returns the GOGC value for a heap that is to stay within most bytes.
+func (h heap) gcPercent(most uint64) int {
+	if h.live == 0 {
 		return gcMaxPercent
 	}
-	percent := min(max(100*gcRoomBytes/liveBytes, gcMinPercent), gcMaxPercent)
-	if liveBytes >= largeHeapBytes {
-		percent = gcLargePercent
+	percentOf := func(bytes uint64) float64 { return 100 * float64(bytes) / float64(h.live) }
+	percent := min(percentOf(gcRoomBytes), gcMaxPercent)
+	if h.live >= largeHeapBytes {
+		percent = min(max(percent, gcScanFactor*percentOf(h.scanned), gcCheapPercent), gcLargePercent)
 	}
-	if most := maxmemory + maxmemory/4 + gcRoomBytes; maxmemory > 0 {
-		percent = min(percent, max(100*(most-min(most, liveBytes))/liveBytes, gcLowPercent))
+	return int(max(min(percent, percentOf(most-min(most, h.live))), gcLowPercent))
+}
+
+// mostHeapBytes returns the size within which the heap is to stay, garbage included.
+func mostHeapBytes(m *config.Memory) uint64 {
+	if m.Max == 0 || m.Max > math.MaxInt64 {
+		return math.MaxUint64
 	}
-	return int(percent)
+	return m.Max + m.Max/4 + gcRoomBytes
 }
 
 // gcPace decides when garbage is collected.
@@ -104,15 +114,13 @@ func (g *gcPace) run(cfg *config.Live, stop <-chan struct{}) {
 	if g.off {
 		return
 	}
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	collected := make(chan struct{}, 1)
 	notifyCollection(collected, stop)
 	calm := time.NewTimer(calmTime)
 	defer calm.Stop()
 	set, before := 0, heap{}
 	for {
-		metrics.Read(live)
-		now := gcPercent(live[0].Value.Uint64(), cfg.Load().Memory.Max)
+		now := readHeap().gcPercent(mostHeapBytes(&cfg.Load().Memory))
 		if max(now-set, set-now) > set/10 { // each change stops the world for a moment
 			debug.SetGCPercent(now)
 			set = now
@@ -152,6 +160,7 @@ const (
 // counting them would trigger one useless collection after another.
 type heap struct {
 	live      uint64 // after the last collection
+	scanned   uint64 // the part of live that holds pointers
 	goal      uint64 // the size at which the next collection should end
 	objects   uint64 // now, garbage included
 	retained  uint64
@@ -163,13 +172,13 @@ func readHeap() heap {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/goal:bytes"}, {Name: "/gc/heap/allocs:bytes"},
 		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"},
-		{Name: "/gc/cycles/total:gc-cycles"},
+		{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/scan/total:bytes"},
 	}
 	metrics.Read(s)
 	at := func(i int) uint64 { return s[i].Value.Uint64() }
 	return heap{
 		live: at(0), goal: at(1), allocated: at(2), objects: at(3),
-		retained: at(3) + at(4), cycles: at(5),
+		retained: at(3) + at(4), cycles: at(5), scanned: at(6),
 	}
 }
 

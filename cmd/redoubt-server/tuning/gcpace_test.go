@@ -7,6 +7,8 @@ import (
 	"runtime/metrics"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/resp/server/config"
 )
 
 func TestGCPercent(t *testing.T) {
@@ -15,10 +17,22 @@ func TestGCPercent(t *testing.T) {
 		want int
 	}{
 		{0, 800}, {1, 800}, {8 << 20, 800}, {16 << 20, 400}, {40 << 20, 160}, {63 << 20, 101},
-		{64 << 20, 150}, {1 << 40, 150}, {math.MaxUint64, 150},
+		{64 << 20, 150}, {1 << 40, 150},
 	} {
-		if got := gcPercent(c.live, 0); got != c.want {
+		if got := (heap{live: c.live, scanned: c.live / 4}).gcPercent(math.MaxUint64); got != c.want {
 			t.Errorf("%d bytes live: %d %%, want %d", c.live, got, c.want)
+		}
+	}
+}
+
+// A heap of long strings is collected cheaply, and so gets less room.
+func TestGCPercentOfLongStrings(t *testing.T) {
+	for _, c := range []struct {
+		live, scanned uint64
+		want          int
+	}{{128 << 20, 0, 50}, {1 << 30, 0, 25}, {1 << 30, 16 << 20, 50}, {1 << 30, 64 << 20, 150}} {
+		if got := (heap{live: c.live, scanned: c.scanned}).gcPercent(math.MaxUint64); got != c.want {
+			t.Errorf("%d bytes live, %d scanned: %d %%, want %d", c.live, c.scanned, got, c.want)
 		}
 	}
 }
@@ -30,8 +44,9 @@ func TestGCPercentWithMaxmemory(t *testing.T) {
 		live uint64
 		want int
 	}{{8 << 20, 800}, {limit / 4, 150}, {limit / 2, 150}, {limit * 3 / 4, 75}, {limit, 31},
-		{2 * limit, 25}} {
-		if got := gcPercent(c.live, limit); got != c.want {
+		{2 * limit, 10}} {
+		h := heap{live: c.live, scanned: c.live / 4}
+		if got := h.gcPercent(mostHeapBytes(&config.Memory{Max: limit})); got != c.want {
 			t.Errorf("%d bytes live: %d %%, want %d", c.live, got, c.want)
 		}
 	}
