@@ -16,10 +16,13 @@ var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential
 	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet",
 	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll", "jepsen/stall",
 	"resp/server/bind", "jepsen/tier", "shardgroup/timing", "jepsen/deploy",
-	"jepsen/scenarios/backup",
+	"jepsen/scenarios/backup", anywhere,
 	"jepsen/scenarios/data", "jepsen/scenarios/failover", "jepsen/scenarios/membership",
 	"jepsen/scenarios/network", "jepsen/scenarios/recovery", "jepsen/scenarios/security",
 	"jepsen/scenarios/slots", "jepsen/scenarios/standalone", "jepsen/scenarios/storage"}
+
+// anywhere is a leaf that every package may import: it stands in for append and copy.
+const anywhere = "resp/long"
 
 // rules name, per package, what it may import of this module; "..." ends a prefix.
 func rules() map[string][]string {
@@ -203,7 +206,7 @@ func checkImport(t *testing.T, pkg, imp string, may []string) {
 		}
 	}
 	inner, ours := strings.CutPrefix(imp, module+"/")
-	if ours && !slices.Contains(may, inner) && !slices.Contains(may, "...") {
+	if ours && inner != anywhere && !slices.Contains(may, inner) && !slices.Contains(may, "...") {
 		t.Errorf("%s imports %s", pkg, inner)
 	}
 }

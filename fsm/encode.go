@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"bytes"
 	"encoding/binary"
 
+	"github.com/redoubtdb/redoubt/resp/long"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -64,8 +66,13 @@ type Encoder struct {
 	earlier int64  // ms that a snapshot's reader adds to the expiries of staged keys
 }
 
-// encoderKeepBytes is how much memory an Encoder keeps between two entries.
-const encoderKeepBytes = 1 << 20
+const (
+	// encoderKeepBytes is how much memory an Encoder keeps between two entries: enough for a full
+	// batch of requests.
+	encoderKeepBytes = 4 << 20
+	// itemBytes is enough for the numbers and flags between the arguments of two commands.
+	itemBytes = 128
+)
 
 // Begin starts an entry.
 func (e *Encoder) Begin(h Header) { e.buf = appendHeader(e.buf[:0], h) }
@@ -140,12 +147,11 @@ func (e *Encoder) Size() int { return len(e.buf) }
 
 // Finish returns the entry, which belongs to the caller.
 func (e *Encoder) Finish() []byte {
-	e.buf = seal(e.buf)
-	entry := make([]byte, len(e.buf))
-	copy(entry, e.buf)
-	if cap(e.buf) > encoderKeepBytes {
-		e.buf = nil
+	entry := seal(e.buf)
+	if cap(entry) <= encoderKeepBytes {
+		return bytes.Clone(entry)
 	}
+	e.buf = nil
 	return entry
 }
 
@@ -155,6 +161,11 @@ func (e *Encoder) addCommand(op *Op) {
 }
 
 func (e *Encoder) arguments(args [][]byte) {
+	size := itemBytes
+	for _, a := range args {
+		size += binary.MaxVarintLen32 + len(a)
+	}
+	e.buf = long.Grow(e.buf, size) // at once: a large entry would be moved again and again
 	e.number(uint64(len(args)))
 	for _, a := range args {
 		e.bytes(a)
@@ -192,7 +203,7 @@ func (e *Encoder) number(n uint64) { e.buf = binary.AppendUvarint(e.buf, n) }
 
 func (e *Encoder) bytes(b []byte) {
 	e.number(uint64(len(b)))
-	e.buf = append(e.buf, b...)
+	e.buf = long.Append(e.buf, b)
 }
 
 // EncodeNewTerm makes a new leader's first entry.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/long"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -430,7 +431,7 @@ func (e *Encoder) addEffects(r *effects) {
 	e.buf = append(e.buf, itemEffects)
 	e.number(r.base)
 	e.number(uint64(r.number))
-	e.buf = append(e.buf, r.writes...)
+	e.buf = long.Append(e.buf, r.writes)
 }
 
 // effects reads what addEffects has written. It validates the writes but does not keep them:

@@ -4,6 +4,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/long"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -51,7 +52,7 @@ func CloneArgs(args [][]byte) [][]byte {
 	out := make([][]byte, len(args))
 	for i, a := range args {
 		from := len(all)
-		all = append(all, a...)
+		all = long.Append(all, a)
 		out[i] = all[from:len(all):len(all)]
 	}
 	return out

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // Writer encodes replies by appending to a buffer. The zero value is ready and
@@ -126,7 +128,7 @@ func (w *Writer) Detach(next []byte) []byte {
 // Raw appends b as it is. It must be whole protocol elements.
 func (w *Writer) Raw(b []byte) {
 	if w.fits(len(b)) {
-		w.buf = AppendLong(w.buf, b)
+		w.buf = long.Append(w.buf, b)
 	}
 }
 
@@ -185,15 +187,11 @@ func (w *Writer) Bulk(b []byte) {
 	if !w.fits(len(b)) {
 		return
 	}
-	long := len(w.buf)+len(b) >= longBytes
-	if long {
-		w.buf = makeRoom(w.buf, maxHeader+len(b)+len("\r\n"))
+	if len(w.buf)+len(b) >= long.MinBytes {
+		w.buf = long.Grow(w.buf, maxHeader+len(b)+len("\r\n"))
 	}
 	w.appendHeader('$', int64(len(b)))
-	if long {
-		w.buf, b = appendPieces(w.buf, b), nil
-	}
-	w.buf = append(append(w.buf, b...), '\r', '\n')
+	w.buf = append(long.Append(w.buf, b), '\r', '\n')
 }
 
 // BulkString writes s as a bulk string.
@@ -380,7 +378,7 @@ func (w *Writer) insert(at int, kind byte, n int64) {
 	w.header(kind, n)
 	var head [maxHeader]byte
 	size := copy(head[:], w.buf[end:])
-	shift(w.buf[at:], size)
+	long.Shift(w.buf[at:], size)
 	copy(w.buf[at:], head[:size])
 }
 

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 func TestWriterElements(t *testing.T) {
@@ -196,7 +198,7 @@ func TestLongValueHoldsNobodyUp(t *testing.T) {
 	for name, f := range map[string]func(){
 		"a reply":     func() { new(Writer).Bulk(value) },
 		"whole bytes": func() { new(Writer).Raw(value) },
-		"a hash":      func() { WriteLong(sha256.New(), value) },
+		"a hash":      func() { long.Write(sha256.New(), value) },
 	} {
 		t.Run(name, func(t *testing.T) { holdsNobodyUp(t, f) })
 	}
@@ -272,7 +274,8 @@ func TestLongValuesAreWhole(t *testing.T) {
 	var w Writer
 	want := []byte("+OK\r\n")
 	w.OK()
-	for _, size := range []int{longBytes - 100, 5, longBytes + pieceBytes + 7, 0, 3 * pieceBytes} {
+	const limit = long.MinBytes
+	for _, size := range []int{limit - 100, 5, limit*5/4 + 7, 0, limit * 3 / 4} {
 		value := make([]byte, size)
 		for i := 0; i < size; i += 1000 {
 			value[i] = byte(i / 1000)

@@ -237,7 +237,7 @@ func (h *Hash) replace(pos int, value []byte) {
 		return
 	}
 	p, _ := h.large.dense.Own(pos)
-	p.value = string(value)
+	p.value = own(value)
 }
 
 func (h *Hash) remove(pos int) {
@@ -269,7 +269,7 @@ func (l *pairs) nameAt(pos int) string { return l.dense.At(pos).field }
 // joint copies field and value, in one piece when the value is small.
 func joint(field, value []byte) pair {
 	if len(value) > jointMax {
-		return pair{string(field), string(value)}
+		return pair{own(field), own(value)}
 	}
 	buf := make([]byte, 0, len(field)+len(value))
 	s := lend(append(append(buf, field...), value...))

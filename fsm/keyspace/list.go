@@ -25,7 +25,7 @@ func (l *List) PushBack(b []byte) {
 	if l.staysSmall(1, b) {
 		l.small.add(b)
 	} else {
-		l.large.pushBack(string(b))
+		l.large.pushBack(own(b))
 	}
 	l.undo.note(l, changeInserted, l.Len()-1, 0, "", "")
 }
@@ -35,7 +35,7 @@ func (l *List) PushFront(b []byte) {
 	if l.staysSmall(1, b) {
 		l.small.put(0, 0, b)
 	} else {
-		l.large.pushFront(string(b))
+		l.large.pushFront(own(b))
 	}
 	l.undo.note(l, changeInserted, 0, 0, "", "")
 }

@@ -50,7 +50,7 @@ func (l *chunks) set(i int, b []byte) {
 	c, at := l.locate(i)
 	e := l.own(c).at(at)
 	l.bytes += blockSize(b) - blockSize(*e)
-	*e = string(b)
+	*e = own(b)
 }
 
 func (l *chunks) insertBefore(i int, b []byte) {
@@ -63,7 +63,7 @@ func (l *chunks) insertBefore(i int, b []byte) {
 			target = l.all()[c+1]
 		}
 	}
-	target.insert(at, l.addElement(string(b)))
+	target.insert(at, l.addElement(own(b)))
 }
 
 func (l *chunks) removeAll(at []int) {

@@ -158,7 +158,7 @@ func (s *Set) add(m []byte, lent bool) bool {
 	case lent:
 		l.append(lend(m))
 	default:
-		l.append(string(m))
+		l.append(own(m))
 	}
 	s.note(changeInserted, s.Len()-1, flags, "")
 	return true

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/redoubtdb/redoubt/persistence/layout"
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // A listpack is Redis' compact encoding of a sequence, here of a stream's entries. Its layout in
@@ -60,7 +61,7 @@ func appendText(p, text []byte) []byte {
 	default:
 		p = binary.LittleEndian.AppendUint32(append(p, 0xF0), uint32(n))
 	}
-	return appendLength(append(p, text...), from)
+	return appendLength(long.Append(p, text), from)
 }
 
 // appendNumber appends a number in its shortest form.

@@ -1,8 +1,9 @@
 package keyspace
 
 import (
-	"slices"
 	"unsafe"
+
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 const (
@@ -53,7 +54,7 @@ func NewString(b []byte) *String {
 }
 
 // CopyString returns a string that holds a copy of b.
-func CopyString(b []byte) *String { return NewString(slices.Clone(b)) }
+func CopyString(b []byte) *String { return NewString(long.Append(b[:0:0], b)) }
 
 // pack returns a packed string with copies of key and content.
 func pack(key, content []byte) *String {
@@ -63,7 +64,7 @@ func pack(key, content []byte) *String {
 	s := (*String)(unsafe.Pointer(unsafe.SliceData(block)))
 	s.length, s.room = uint32(len(content)), uint32(len(key))|packedFlag
 	b := s.body()
-	copy(b[copy(b, key):], content)
+	long.Copy(b[long.Copy(b, key):], content)
 	return s
 }
 
@@ -93,10 +94,10 @@ func (s *String) Len() int { return int(s.length) }
 func (s *String) Set(b []byte) { s.adopt(b, 0) }
 
 // Append adds a copy of b to the end, in amortized constant time a byte.
-func (s *String) Append(b []byte) { s.adopt(append(s.buffer(), b...), rawFlag) }
+func (s *String) Append(b []byte) { s.adopt(long.Append(s.buffer(), b), rawFlag) }
 
 // Extend is Append for a string that comes in parts: it does not count as edited.
-func (s *String) Extend(b []byte) { s.adopt(append(s.buffer(), b...), s.room&rawFlag) }
+func (s *String) Extend(b []byte) { s.adopt(long.Append(s.buffer(), b), s.room&rawFlag) }
 
 // SetRange writes a copy of b at offset, filling a gap with zero bytes.
 func (s *String) SetRange(offset int, b []byte) {
@@ -104,10 +105,10 @@ func (s *String) SetRange(offset int, b []byte) {
 	over := s.undo.keep(buf[min(offset, len(buf)):min(offset+len(b), len(buf))])
 	if end := offset + len(b); end > len(buf) {
 		old := len(buf)
-		buf = slices.Grow(buf, end-old)[:end]
-		clear(buf[old:])
+		buf = long.Grow(buf, end-old)[:end]
+		long.Clear(buf[old:])
 	}
-	copy(buf[offset:], b)
+	long.Copy(buf[offset:], b)
 	s.adopt(buf, rawFlag)
 	s.undo.note(s, changeReplaced, offset, 0, over, "")
 }

@@ -1,6 +1,9 @@
 package keyspace
 
-import "github.com/redoubtdb/redoubt/fsm/keyspace/dense"
+import (
+	"github.com/redoubtdb/redoubt/fsm/keyspace/dense"
+	"github.com/redoubtdb/redoubt/resp/long"
+)
 
 // The undo log records how to revert the changes since BeginUndo. It is used after a handler
 // panics, and after the leader has evaluated a script.
@@ -294,6 +297,6 @@ func (u *undoLog) keep(b []byte) string {
 		return ""
 	}
 	from := len(u.rare.bytes)
-	u.rare.bytes, u.rare.used = append(u.rare.bytes, b...), true
+	u.rare.bytes, u.rare.used = long.Append(u.rare.bytes, b), true
 	return lend(u.rare.bytes[from:])
 }

@@ -3,6 +3,8 @@ package keyspace
 import (
 	"fmt"
 	"unsafe"
+
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // Kind is the type of a value as TYPE reports it. The numbers are part of the state digest.
@@ -66,6 +68,14 @@ func view(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
 
 // lend returns b as a string without copying. b must not change while the string is in use.
 func lend(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+
+// own returns a copy of b, which may be very long.
+func own(b []byte) string {
+	if len(b) < long.MinBytes {
+		return string(b)
+	}
+	return lend(long.Append(nil, b))
+}
 
 // isInt reports whether b is the canonical decimal form of an int64.
 func isInt(b []byte) bool {

@@ -159,7 +159,7 @@ func (z *ZSet) Set(member []byte, score float64) (added bool) {
 			return false
 		}
 		if !z.small.fits(member) {
-			z.undo.whole(z, func() { z.outgrow(); z.large.insert(string(member), score) })
+			z.undo.whole(z, func() { z.outgrow(); z.large.insert(own(member), score) })
 			return true
 		}
 		rank := z.small.insert(scored{lend(member), score})
@@ -170,7 +170,7 @@ func (z *ZSet) Set(member []byte, score float64) (added bool) {
 		z.rescore(pos, score)
 		return false
 	}
-	z.large.insert(string(member), score)
+	z.large.insert(own(member), score)
 	z.undo.note(z, changeInserted, z.large.dense.Len()-1, 0, "", "")
 	return true
 }

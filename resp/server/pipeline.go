@@ -10,6 +10,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/long"
 	"github.com/redoubtdb/redoubt/resp/server/measure"
 )
 
@@ -379,7 +380,7 @@ func (p *pipeline) rewrite(n int, piece func(i int) (from, to int), write func(i
 		return
 	}
 	first, _ := piece(0)
-	rest, at := resp.AppendLong(nil, c.out.Bytes()[first:]), first
+	rest, at := long.Append(nil, c.out.Bytes()[first:]), first
 	c.out.Truncate(first)
 	for i := range n {
 		from, to := piece(i)

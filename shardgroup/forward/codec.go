@@ -7,6 +7,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/resp/long"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -75,7 +76,7 @@ func appendString[S string | []byte](b []byte, s S) []byte {
 func appendArgs(b []byte, args [][]byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(args)))
 	for _, a := range args {
-		b = appendString(b, a)
+		b = long.Append(appendNumbers(b, uint64(len(a))), a)
 	}
 	return b
 }

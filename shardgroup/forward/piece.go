@@ -8,6 +8,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/long"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/tunnel"
 )
@@ -68,7 +69,7 @@ func (s *session) decodePiece(b *batch, body []byte) (*piece, error) {
 	p := newPiece()
 	p.session = s
 	if len(body) <= tunnel.FrameBytes || s.tunnel == nil {
-		p.message = resp.AppendLong(p.message, body)
+		p.message = long.Append(p.message, body)
 		body = p.message
 	}
 	d := pieceDecoder{decoder: decoder{rest: body}, piece: p, table: s.proxy.dep.Table,

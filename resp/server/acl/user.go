@@ -17,6 +17,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // User is an ACL user: a name, passwords and permissions.
@@ -242,7 +243,7 @@ func (u *User) applyPassword(rule string) error {
 // Hash returns a password in the form in which it is kept.
 func Hash(password []byte) string {
 	h := sha256.New()
-	resp.WriteLong(h, password)
+	long.Write(h, password)
 	return hex.EncodeToString(h.Sum(nil))
 }
 

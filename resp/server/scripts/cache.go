@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // Limits of the script cache. An evicted script is answered with NOSCRIPT, as after a restart.
@@ -43,7 +43,7 @@ func (s *Cache) Size() (scripts, bytes int) {
 // SHAOf is the name of a script.
 func SHAOf(body []byte) string {
 	h := sha1.New()
-	resp.WriteLong(h, body)
+	long.Write(h, body)
 	return hex.EncodeToString(h.Sum(nil))
 }
 
