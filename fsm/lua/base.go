@@ -290,7 +290,11 @@ func (s *state) baseLoad(L *glua.LState) int {
 // load compiles a chunk for the script and pushes it as a function, or nil and the error.
 func (s *state) load(L *glua.LState, source, name string) int {
 	s.watch.took(len(source) * 100) // what compiling takes, at least
-	c, err := newChunk(source, name)
+	fields := syntax.PlainFields
+	if s.run.instance != nil { // the chunk may be given a table of the library
+		fields = syntax.GuardAllFields
+	}
+	c, err := newChunk(source, name, fields)
 	if err != nil {
 		return push(L, glua.LNil, s.newString(err.Error()))
 	}

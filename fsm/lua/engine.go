@@ -9,8 +9,9 @@
 //   - It ends when it takes too much memory ([watch]). No single instruction or call can allocate
 //     without bound: package syntax turns such operations into calls of guards.go.
 //   - It cannot change what the next script sees: the globals are locked, and what a script may
-//     change (KEYS, ARGV, the tables it makes) is made for each run. In case a script gets past
-//     that all the same, a user with limited rights shares no state ([Engine.borrow]).
+//     change (KEYS, ARGV, the tables it makes) is made for each run, or set back after it
+//     ([instance]). In case a script gets past that all the same, a user with limited rights shares
+//     no state ([Engine.borrow]).
 //
 // Of gopher-lua's own libraries only the coroutines are used. The others print and read numbers in
 // another way than C, cannot be stopped, or have other errors.
@@ -28,6 +29,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	glua "github.com/yuin/gopher-lua"
@@ -45,8 +47,9 @@ type Engine struct {
 	log       func(level int, text string)
 	scripts   *cache[chunk]
 	known     *cache[library]
-	format1   bool // see NewFormat1Engine
-	steps     int  // that a run may take; 0: any number
+	catalog   atomic.Pointer[catalog] // of the last FCALL
+	format1   bool                    // see NewFormat1Engine
+	steps     int                     // that a run may take; 0: any number
 
 	mu   sync.Mutex // guards free
 	free []*state
@@ -151,7 +154,7 @@ func (e *Engine) compile(script []byte) (*chunk, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := newChunk(source, "@user_script")
+	c, err := newChunk(source, "@user_script", syntax.PlainFields)
 	if err != nil {
 		return nil, replyError("ERR Error compiling script (new function): " + err.Error())
 	}
@@ -161,8 +164,8 @@ func (e *Engine) compile(script []byte) (*chunk, error) {
 }
 
 // newChunk compiles a source. The error reads as Lua's.
-func newChunk(source, name string) (c *chunk, err error) {
-	parsed, err := syntax.Parse(source, name)
+func newChunk(source, name string, fields syntax.Fields) (c *chunk, err error) {
+	parsed, err := syntax.Parse(source, name, fields)
 	if err != nil {
 		return nil, err
 	}
@@ -211,12 +214,13 @@ func exact[T any](s []T) []T {
 func overflows(p *glua.FunctionProto) bool {
 	const reach, registers = 1 << 17, 200
 	highClosure := func(instruction uint32) bool {
-		op, register := int(instruction>>26), uint8(instruction>>18)
-		return op == glua.OP_CLOSURE && register >= registers
+		return opcode(instruction) == glua.OP_CLOSURE && uint8(instruction>>18) >= registers
 	}
 	return len(p.Code) >= reach || slices.ContainsFunc(p.Code, highClosure) ||
 		slices.ContainsFunc(p.FunctionPrototypes, overflows)
 }
+
+func opcode(instruction uint32) int { return int(instruction >> 26) }
 
 // digest returns the name under which a script is known.
 func digest(text string) string {
@@ -337,6 +341,7 @@ func (e *Engine) eval(c *command.Ctx, o call, readOnly bool) {
 type program struct {
 	chunk    *chunk
 	flags    flags
+	library  string
 	function string // empty: it is a script
 	call     call
 }

@@ -246,6 +246,7 @@ func (s *state) checkOwnTable(L *glua.LState, i int) *glua.LTable {
 	if glua.LValue(t) != L.Get(i) {
 		s.throw(L, glua.LString(errReadOnlyTable))
 	}
+	s.willChange(L, t)
 	return t
 }
 

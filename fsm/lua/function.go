@@ -10,6 +10,7 @@ import (
 	glua "github.com/yuin/gopher-lua"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/fsm/lua/syntax"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -17,9 +18,8 @@ import (
 // Functions: FCALL and FCALL_RO, and what FUNCTION LOAD needs to know about a library.
 //
 // A library is a script that registers functions. The map has the code of all libraries
-// (slotmap.Library), so every node has the same ones. FCALL runs the library's code, which
-// registers the functions anew, and then calls one of them. So a function finds nothing that an
-// earlier call left in the library's local variables: the next call may run on another node.
+// (slotmap.Library), so every node has the same ones. FCALL finds the function in a [catalog], and
+// calls it in an [instance] of its library.
 //
 // While a library registers its functions it sees only redis.register_function, redis.log and
 // Redis' version, as in Redis 7.0; when a function is called it sees what scripts see. Both are
@@ -76,7 +76,7 @@ func (e *Engine) read(code string) (l *library, err error) {
 		return nil, err
 	}
 	l = &library{Name: name, Code: slotmap.Text(code)}
-	if l.chunk, err = newChunk(source, "@user_function"); err != nil {
+	if l.chunk, err = newChunk(source, "@user_function", syntax.GuardInnerFields); err != nil {
 		return nil, replyError("ERR Error compiling function: " + err.Error())
 	}
 	s, problem := e.borrow(loader), ""
@@ -141,12 +141,6 @@ func goodName(name string) bool {
 	})
 }
 
-// registration is the functions that a library registers.
-type registration struct {
-	functions []slotmap.Function
-	callbacks []*glua.LFunction
-}
-
 // read lets a library register its functions, and returns them, or why it failed. The caller ends
 // the run.
 func (s *state) read(c *chunk) (functions []slotmap.Function, problem string) {
@@ -167,29 +161,6 @@ func (s *state) read(c *chunk) (functions []slotmap.Function, problem string) {
 		return nil, errorText(err)
 	}
 	return functions, ""
-}
-
-// register runs the code of the library that is running, and returns what it has registered.
-func (s *state) register(L *glua.LState) *registration {
-	reg := new(registration)
-	s.run.registering = reg
-	visible := s.libraryGlobals.Metatable.(*glua.LTable)
-	visible.RawSetString("__index", s.libraryAPI)
-	L.Push(s.instantiate(L, s.run.chunk, s.libraryGlobals))
-	L.Call(0, 0)
-	visible.RawSetString("__index", s.globals)
-	s.run.registering = nil
-	return reg
-}
-
-// callFunction calls a function with its keys and its other arguments.
-func (s *state) callFunction(L *glua.LState, name string, o call) int {
-	reg := s.register(L)
-	i := slices.IndexFunc(reg.functions, func(f slotmap.Function) bool { return f.Name == name })
-	if i < 0 { // the library's code did not register it this time
-		return s.raiseError(L, resp.ErrNoFunction)
-	}
-	return push(L, s.invoke(L, reg.callbacks[i], s.strings(o.keys), s.strings(o.args)))
 }
 
 // openFunctions makes the globals of libraries.
@@ -225,12 +196,10 @@ func (s *state) registerFunction(L *glua.LState) int {
 	case problem != "":
 	case !goodName(f.Name):
 		problem = errLibraryName
-	case slices.ContainsFunc(reg.functions, func(o slotmap.Function) bool {
-		return o.Name == f.Name
-	}):
+	case reg.callbacks[f.Name] != nil:
 		problem = "Function already exists in the library"
 	default:
-		reg.functions, reg.callbacks = append(reg.functions, f), append(reg.callbacks, callback)
+		reg.functions, reg.callbacks[f.Name] = append(reg.functions, f), callback
 		return 0
 	}
 	return s.raiseError(L, "ERR "+problem)
@@ -340,35 +309,21 @@ func parseFcall(a *command.Args) call {
 
 // fcall serves FCALL and FCALL_RO: it calls the function and writes one reply.
 func (e *Engine) fcall(c *command.Ctx, o call, readOnly bool) {
-	name := string(c.Args[1])
 	if c.Libraries == nil {
 		c.Libraries = e.libraries()
 	}
-	for _, l := range c.Libraries {
-		for _, f := range l.Functions {
-			if strings.EqualFold(f.Name, name) {
-				e.callIn(c, l, f, o, readOnly)
-				return
-			}
-		}
+	f, ok := e.catalogOf(c.Libraries).functions[strings.ToLower(string(c.Args[1]))]
+	if !ok {
+		c.W.Error(resp.ErrNoFunction)
+		c.Aborted = true // it was deleted after the frontend had looked
+		return
 	}
-	c.W.Error(resp.ErrNoFunction)
-	c.Aborted = true // it was deleted after the frontend had looked
-}
-
-func (e *Engine) callIn(
-	c *command.Ctx, l slotmap.Library, f slotmap.Function, o call, readOnly bool,
-) {
-	read, err := e.library(string(l.Code))
+	l, err := e.compiled(f.library)
 	if err != nil {
 		c.W.Error(err.Error())
 		c.Aborted = true // FUNCTION LOAD has accepted it
 		return
 	}
-	p := program{chunk: read.chunk, function: f.Name, call: o}
-	p.flags.declared = true
-	for _, name := range f.Flags {
-		p.flags.set(name)
-	}
+	p := program{chunk: l.chunk, flags: f.flags, library: l.Name, function: f.name, call: o}
 	e.execute(c, p, readOnly)
 }

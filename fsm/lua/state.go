@@ -50,6 +50,7 @@ type state struct {
 
 	// What libraries of functions see: see function.go.
 	libraryGlobals, libraryAPI *glua.LTable
+	instances                  map[string]*instance // by the name of the library
 
 	inner resp.Writer // replies of redis.call
 	run   run
@@ -71,6 +72,7 @@ type run struct {
 	json   jsonConfig
 
 	registering *registration // while a library registers its functions
+	instance    *instance     // while a function runs
 	overflowed  bool          // a stack was full: that may leave any function half done
 }
 
@@ -78,8 +80,8 @@ type run struct {
 func newState(e *Engine, user string) *state {
 	s := &state{
 		engine: e, user: user, watch: newWatch(e.memory, e.steps),
-		reals: map[*glua.LTable]*glua.LTable{},
-		null:  &glua.LUserData{Metatable: glua.LNil}, allocs: newAllocMeter(),
+		reals: map[*glua.LTable]*glua.LTable{}, instances: map[string]*instance{},
+		null: &glua.LUserData{Metatable: glua.LNil}, allocs: newAllocMeter(),
 	}
 	s.L = glua.NewState(glua.Options{
 		SkipOpenLibs: true, CallStackSize: maxThreadCalls, // scripts run on other threads
@@ -128,7 +130,7 @@ func (s *state) runProgram(c *command.Ctx, p program) (intact bool) {
 func (s *state) begin(L *glua.LState) int {
 	p := &s.run.program
 	if p.function != "" {
-		return s.callFunction(L, p.function, p.call)
+		return s.callFunction(L, p)
 	}
 	s.globals.RawSetString("KEYS", s.strings(p.call.keys))
 	s.globals.RawSetString("ARGV", s.strings(p.call.args))
@@ -148,6 +150,9 @@ func (s *state) strings(list [][]byte) *glua.LTable {
 // end drops what the run has left in the state, and reports whether the state is as before.
 func (s *state) end() (intact bool) {
 	intact = s.watch.why == "" && !s.run.overflowed
+	if s.run.instance != nil {
+		s.run.instance.reset()
+	}
 	s.run = run{}
 	s.L.SetTop(0)
 	s.globals.RawSetString("KEYS", glua.LNil)

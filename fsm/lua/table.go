@@ -53,6 +53,7 @@ func rawGet(t *glua.LTable, k glua.LValue) glua.LValue {
 
 // rawSet does t[k] = v without regard to metatables.
 func (s *state) rawSet(L *glua.LState, t *glua.LTable, k, v glua.LValue) {
+	s.willChange(L, t)
 	if i, ok := arrayIndex(k); ok {
 		s.setIndex(L, t, i, v)
 		return

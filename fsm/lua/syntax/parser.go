@@ -130,6 +130,7 @@ func ChunkName(name string) string {
 // parser turns tokens into statements for gopher-lua.
 type parser struct {
 	lexer
+	fields    Fields
 	tok       token
 	ahead     *token // the one after tok, if it was needed
 	last      int    // line of the token before tok
@@ -158,11 +159,22 @@ type function struct {
 	blocks    int // so far, with the operators that jump: see countBlock
 }
 
+// Fields says where t.name = v becomes a call of GuardStore, as other stores do everywhere. It is
+// slower so, but the sandbox sees the change.
+type Fields int
+
+// The choices of Fields.
+const (
+	PlainFields      Fields = iota
+	GuardInnerFields        // in the chunk's functions
+	GuardAllFields
+)
+
 // Parse reads a chunk; name is as luaL_loadbuffer takes it ("@file", "=text" or the source). It
 // returns an *Error if the source is not Lua.
-func Parse(source, name string) (chunk *Chunk, err error) {
+func Parse(source, name string, fields Fields) (chunk *Chunk, err error) {
 	p := &parser{lexer: lexer{name: ChunkName(name), src: source, line: 1},
-		fn: &function{vararg: true}}
+		fields: fields, fn: &function{vararg: true}}
 	p.site(0) // gopher-lua's default
 	defer func() {
 		if r := recover(); r != nil {

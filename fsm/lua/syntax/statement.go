@@ -329,7 +329,9 @@ func (p *parser) store(target, value ast.Expr) ast.Stmt {
 		table, key = ident(Globals, site), at(&ast.StringExpr{Value: t.Value}, site)
 	case *ast.AttrGetExpr:
 		_, named := t.Key.(*ast.StringExpr)
-		plain = named && !isConstant(t.Object) // gopher-lua would take a constant for a register
+		guarded := p.fields == GuardAllFields || p.fields == GuardInnerFields && p.fn.parent != nil
+		// gopher-lua would take a constant for a register.
+		plain = named && !guarded && !isConstant(t.Object)
 		table, key = single(t.Object), single(t.Key)
 	}
 	if plain {

@@ -61,7 +61,7 @@ func TestLimits(t *testing.T) {
 		many(201, "local a = 1 "),
 		many(100, "a,") + "a = 1",
 	} {
-		if _, err := Parse(source, "=x"); err == nil {
+		if _, err := parse(source); err == nil {
 			t.Errorf("%.60q is accepted", source)
 		}
 	}
@@ -70,18 +70,18 @@ func TestLimits(t *testing.T) {
 // The compiler searches for a name through all the branches before an elseif, in each open if.
 func TestWorkOfBranches(t *testing.T) {
 	open := "if x then " + strings.Repeat("elseif x then ", 999)
-	if _, err := Parse(strings.Repeat(open, 25)+strings.Repeat("end ", 25), "=x"); err == nil {
+	if _, err := parse(strings.Repeat(open, 25) + strings.Repeat("end ", 25)); err == nil {
 		t.Error("nested ones are accepted")
 	}
 	names := strings.Repeat(open, 4) + strings.Repeat("x() ", 30_000) + strings.Repeat("end ", 4)
-	if _, err := Parse(names, "=x"); err == nil {
+	if _, err := parse(names); err == nil {
 		t.Error("many names in a few nested ones are accepted")
 	}
 	nameless := strings.ReplaceAll(open, "x", "1") // it passes them at the end of each block too
-	if _, err := Parse(strings.Repeat(nameless, 25)+strings.Repeat("end ", 25), "=x"); err == nil {
+	if _, err := parse(strings.Repeat(nameless, 25) + strings.Repeat("end ", 25)); err == nil {
 		t.Error("nested ones without names are accepted")
 	}
-	if _, err := Parse(strings.Repeat(open+"end ", 25), "=x"); err != nil {
+	if _, err := parse(strings.Repeat(open+"end ", 25)); err != nil {
 		t.Errorf("one after the other: %v", err)
 	}
 }
@@ -95,7 +95,7 @@ func TestWorkOfLoops(t *testing.T) {
 	for loops, refused := range map[int]bool{1000: false, 2000: true} {
 		source := "local n = {" + constants.String() + "} " +
 			strings.Repeat("for i = n, n do end ", loops)
-		if _, err := Parse(source, "=x"); (err != nil) != refused {
+		if _, err := parse(source); (err != nil) != refused {
 			t.Errorf("%d loops: %v", loops, err)
 		}
 	}
@@ -106,10 +106,10 @@ func TestWorkOfLoops(t *testing.T) {
 func TestWorkOfTargets(t *testing.T) {
 	open := strings.Repeat("t[k], ", maxTargets-1) + "t[k] = function() "
 	names := strings.Repeat("x() ", 15_000)
-	if _, err := Parse(strings.Repeat(open, 90)+names+strings.Repeat("end ", 90), "=x"); err == nil {
+	if _, err := parse(strings.Repeat(open, 90) + names + strings.Repeat("end ", 90)); err == nil {
 		t.Error("nested ones are accepted")
 	}
-	if _, err := Parse(strings.Repeat(open+"end ", 90)+names, "=x"); err != nil {
+	if _, err := parse(strings.Repeat(open+"end ", 90) + names); err != nil {
 		t.Errorf("one after the other: %v", err)
 	}
 }
@@ -118,7 +118,7 @@ func TestWorkOfTargets(t *testing.T) {
 func TestWorkOfNumbersInSums(t *testing.T) {
 	for term, refused := range map[string]bool{"+x*x": false, "+x*2": true, "+2*x": true} {
 		source := strings.Repeat("f(x"+strings.Repeat(term, 499)+") ", 40)
-		if _, err := Parse(source, "=x"); (err != nil) != refused {
+		if _, err := parse(source); (err != nil) != refused {
 			t.Errorf("%s: %v", term, err)
 		}
 	}
@@ -126,7 +126,7 @@ func TestWorkOfNumbersInSums(t *testing.T) {
 
 // The places in a chunk name their operands.
 func TestSites(t *testing.T) {
-	chunk, err := Parse("local a\nlocal function f()\n  return a.b.c(g)\nend", "=x")
+	chunk, err := parse("local a\nlocal function f()\n  return a.b.c(g)\nend")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +154,7 @@ func FuzzParse(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, source string) {
-		chunk, err := Parse(source, "=fuzz")
+		chunk, err := Parse(source, "=fuzz", PlainFields)
 		if err != nil {
 			if _, ok := errors.AsType[*Error](err); !ok {
 				t.Fatalf("%q: %T", source, err)
@@ -168,3 +168,5 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func parse(source string) (*Chunk, error) { return Parse(source, "=x", PlainFields) }
