@@ -2,7 +2,6 @@ package lua
 
 import (
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -16,8 +15,8 @@ func (s *state) baseLibrary() []entry {
 		{"assert", s.baseAssert}, {"collectgarbage", s.baseCollect}, {"error", s.baseError},
 		{"gcinfo", func(L *glua.LState) int { return push(L, glua.LNumber(shownMemory)) }},
 		{"getmetatable", s.baseGetMetatable}, {"setmetatable", s.baseSetMetatable},
-		{"ipairs", s.iterator(s.co.ipairs, glua.LNumber(0))},
-		{"pairs", s.iterator(s.co.next, glua.LNil)},
+		{"ipairs", s.iterator(s.L.NewFunction(s.ipairsNext), glua.LNumber(0))},
+		{"pairs", s.iterator(s.L.NewFunction(s.baseNext), glua.LNil)},
 		{"next", s.baseNext}, {"load", s.baseLoad}, {"loadstring", s.baseLoadString},
 		{"pcall", s.basePcall}, {"xpcall", s.baseXpcall},
 		{"rawequal", s.baseRawEqual}, {"rawget", s.baseRawGet}, {"rawset", s.baseRawSet},
@@ -118,7 +117,7 @@ func (s *state) ipairsNext(L *glua.LState) int {
 }
 
 func (s *state) baseNext(L *glua.LState) int {
-	k, v := next(s.checkTable(L, 1), L.Get(2))
+	k, v := s.next(s.checkTable(L, 1), L.Get(2))
 	if k == glua.LNil {
 		return push(L, k)
 	}
@@ -303,153 +302,4 @@ func (s *state) load(L *glua.LState, source, name string) int {
 	}
 	s.run.loaded[c.key] = c
 	return push(L, s.instantiate(L, c, s.globals))
-}
-
-// coroutines holds functions that are made once: gopher-lua's own for coroutines, and the iterators
-// of pairs and ipairs.
-type coroutines struct {
-	create, resume *glua.LFunction
-	next, ipairs   *glua.LFunction
-}
-
-func (s *state) openCoroutines() coroutines {
-	lib := s.invoke(s.L, s.L.NewFunction(glua.OpenCoroutine)).(*glua.LTable)
-	get := func(name string) *glua.LFunction { return lib.RawGetString(name).(*glua.LFunction) }
-	return coroutines{
-		create: get("create"), resume: get("resume"),
-		next: s.L.NewFunction(s.baseNext), ipairs: s.L.NewFunction(s.ipairsNext),
-	}
-}
-
-func (s *state) coroutineLibrary() *glua.LTable {
-	t := s.library([]entry{
-		{"create", func(L *glua.LState) int { return push(L, s.newThread(L)) }},
-		{"resume", func(L *glua.LState) int {
-			s.checkThread(L, 1)
-			return s.resume(L)
-		}},
-		{"wrap", s.coWrap},
-		{"status", func(L *glua.LState) int {
-			return push(L, glua.LString(s.status(s.checkThread(L, 1))))
-		}},
-		{"running", func(L *glua.LState) int {
-			if len(s.run.active) == 0 {
-				return push(L, glua.LNil)
-			}
-			return push(L, s.run.active[len(s.run.active)-1])
-		}},
-	})
-	wrap, err := s.L.LoadString(yieldWrapper)
-	if err != nil {
-		panic(err)
-	}
-	t.RawSetString("yield", s.invoke(s.L, wrap, s.L.NewFunction(s.coYield)))
-	return t
-}
-
-// yieldWrapper makes coroutine.yield of coYield. gopher-lua does not adjust the values of a resume
-// to the number that the caller of yield expects, and cannot yield in a tail call.
-const yieldWrapper = `local yield = ...
-local function same(...) return ... end
-return function(...) return same(yield(...)) end`
-
-// newThread returns a coroutine for the function that is the first argument.
-func (s *state) newThread(L *glua.LState) *glua.LState {
-	if fn, ok := L.Get(1).(*glua.LFunction); !ok || fn.IsG {
-		s.argError(L, 1, "Lua function expected")
-	}
-	const bytes = 64 << 10 // that the stack takes
-	s.watch.took(bytes)
-	L.SetTop(1)
-	s.withStack(L, maxThreadCalls, threadRegisters, func() { s.co.create.GFunction(L) })
-	thread := L.Get(-1).(*glua.LState)
-	thread.SetContext(s.watch)
-	return thread
-}
-
-func (s *state) checkThread(L *glua.LState, i int) *glua.LState {
-	thread, ok := L.Get(i).(*glua.LState)
-	if !ok {
-		s.argError(L, i, "coroutine expected")
-	}
-	return thread
-}
-
-// resume runs the coroutine that is the first argument with the others, and pushes what
-// coroutine.resume returns.
-func (s *state) resume(L *glua.LState) int {
-	thread := L.Get(1).(*glua.LState)
-	if status := s.status(thread); status != "suspended" {
-		return push(L, glua.LFalse, glua.LString("cannot resume "+status+" coroutine"))
-	}
-	if s.run.nested == maxNested {
-		return push(L, glua.LFalse, errNested)
-	}
-	running, nested, floor := L.G.CurrentThread, s.run.nested, s.run.floor
-	s.run.nested++
-	s.run.floor = s.run.nested
-	s.run.active = append(s.run.active, thread)
-	defer s.notePanic()
-	n := s.co.resume.GFunction(L)
-	s.run.active = s.run.active[:len(s.run.active)-1]
-	L.G.CurrentThread, s.run.nested, s.run.floor = running, nested, floor
-	s.tick(L)
-	if n > 1 && L.Get(-n) == glua.LFalse {
-		if text, ok := L.Get(-n + 1).(glua.LString); ok {
-			L.Replace(-n+1, s.caught(text))
-		}
-	}
-	return n
-}
-
-// notePanic ends the run at a panic that passes resume or protect. It may leave the caller's
-// variables open, or values on the other thread, so the state is not used again.
-func (s *state) notePanic() {
-	if p := recover(); p != nil {
-		if s.watch.why == "" {
-			s.watch.why = errInternal
-		}
-		panic(p)
-	}
-}
-
-// status tells what a coroutine is doing. gopher-lua would ask who its caller's caller is, which
-// may be a thread of protect.
-func (s *state) status(thread *glua.LState) string {
-	switch i := slices.Index(s.run.active, thread); {
-	case i >= 0 && i == len(s.run.active)-1:
-		return "running"
-	case i >= 0:
-		return "normal"
-	case thread.Dead:
-		return "dead"
-	}
-	return "suspended"
-}
-
-func (s *state) coWrap(L *glua.LState) int {
-	thread := s.newThread(L)
-	return push(L, L.NewFunction(func(L *glua.LState) int {
-		L.Insert(thread, 1)
-		n := s.resume(L)
-		if L.Get(-n) != glua.LFalse {
-			return n - 1
-		}
-		problem := L.Get(-n + 1)
-		if text, ok := problem.(glua.LString); ok {
-			problem = glua.LString(s.where(L, 1) + string(text))
-		}
-		s.throw(L, problem)
-		return 0
-	}))
-}
-
-const errYield = glua.LString("attempt to yield across metamethod/C-call boundary")
-
-// coYield refuses to yield where a library function would be left half done.
-func (s *state) coYield(L *glua.LState) int {
-	if s.run.nested != s.run.floor {
-		s.throw(L, errYield)
-	}
-	return -1 // gopher-lua's sign of a yield
 }

@@ -2,6 +2,7 @@ package lua
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 
 	glua "github.com/yuin/gopher-lua"
@@ -22,18 +23,25 @@ func (s *state) raise(L *glua.LState) {
 	if text, ok := value.(glua.LString); ok {
 		value = s.caught(text)
 	}
-	s.run.raised = position{source: "=[C]", line: -1}
+	if s.run.depth == 1 { // no pcall of the script will catch it
+		s.run.raised = s.origin(L, value)
+	}
+	s.run.raising = true
+	panic(&glua.ApiError{Type: glua.ApiErrorRun, Object: value, StackTrace: noTrace})
+}
+
+// origin returns the position of an error that begins.
+func (s *state) origin(L *glua.LState, value glua.LValue) position {
 	levels := 2 // the function that raises, or its caller if that is one of ours
 	if value == errYield {
-		levels++ // yieldWrapper stands between them
+		levels++ // coroutine.yield stands between them: see threadCode
 	}
 	for level := range levels {
 		if c, site, ok := s.frame(L, level); ok {
-			s.run.raised = position{source: c.name, line: site.Line}
-			break
+			return position{source: c.name, line: site.Line}
 		}
 	}
-	panic(&glua.ApiError{Type: glua.ApiErrorRun, Object: value})
+	return position{source: "=[C]", line: -1}
 }
 
 // caught returns the text of an error as scripts see it, and notes a stack overflow. gopher-lua has
@@ -72,7 +80,9 @@ func (s *state) site(key string, id int) (*chunk, syntax.Site, bool) {
 	return c, c.sites[id], true
 }
 
-func (c *chunk) at(site syntax.Site) string { return fmt.Sprintf("%s:%d: ", c.shown, site.Line) }
+func (c *chunk) at(site syntax.Site) string {
+	return c.shown + ":" + strconv.Itoa(site.Line) + ": "
+}
 
 // where returns the prefix of a message, "user_script:1: ", for a level; empty if there is no Lua
 // function.
@@ -115,8 +125,7 @@ func (s *state) translate(text string) string {
 	}
 	key, rest, _ := strings.Cut(text, ":")
 	number, message, _ := strings.Cut(rest, ": ")
-	id := 0
-	_, _ = fmt.Sscan(number, &id)
+	id, _ := strconv.Atoi(number)
 	c, site, ok := s.site(key, id)
 	if !ok {
 		return text
@@ -247,6 +256,9 @@ func (s *state) checkOwnTable(L *glua.LState, i int) *glua.LTable {
 		s.throw(L, glua.LString(errReadOnlyTable))
 	}
 	s.willChange(L, t)
+	if t == s.run.emptied.table { // its items may move, or it may lose its metatable
+		s.run.emptied = emptied{}
+	}
 	return t
 }
 

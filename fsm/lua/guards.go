@@ -113,16 +113,21 @@ func (s *state) guardConcat(L *glua.LState) int {
 			right = s.metaConcat(L, L.Get(last), right, last)
 			continue
 		}
-		parts, size := make([]string, last-first+1), 0
 		L.Replace(last, right)
-		for i := range parts {
-			parts[i] = plainString(L.Get(first + i))
-			size += len(parts[i])
-		}
-		s.fits(L, size)
-		right, last = s.newString(strings.Join(parts, "")), first
+		right, last = s.join(L, first, last), first
 	}
 	return push(L, right)
+}
+
+// join concatenates a range of arguments, which are strings and numbers.
+func (s *state) join(L *glua.LState, first, last int) glua.LString {
+	parts, size := make([]string, 0, 8), 0
+	for i := first; i <= last; i++ {
+		part := plainString(L.Get(i))
+		parts, size = append(parts, part), size+len(part)
+	}
+	s.fits(L, size)
+	return s.newString(strings.Join(parts, ""))
 }
 
 // metaConcat concatenates argument at with a value; one of them is neither string nor number.
@@ -151,8 +156,7 @@ func (s *state) openMetatables() {
 	L.SetMetatable(L, plain)       // all coroutines
 	s.null.Metatable = plain
 
-	s.sparse = L.CreateTable(0, 1)
-	s.sparse.RawSetString("__index", L.NewFunction(s.baseRawGet))
+	s.sparse = s.library([]entry{{"__index", s.baseRawGet}, {"__newindex", s.baseRawSet}})
 
 	number := s.misuse()
 	for event := range calculations() {
@@ -238,19 +242,32 @@ func (s *state) arithmetic(event string, f func(a, b float64) float64) glua.LGFu
 
 // formatNumber prints a number as C's "%.<digits>g".
 func formatNumber(f float64, digits int) string {
+	return string(appendNumber(make([]byte, 0, 32), f, digits))
+}
+
+// appendNumber appends what formatNumber returns.
+func appendNumber(b []byte, f float64, digits int) []byte {
 	switch {
-	case math.IsInf(f, 0):
-		return strings.TrimPrefix(strings.ToLower(strconv.FormatFloat(f, 'g', digits, 64)), "+")
+	case f == math.Trunc(f) && f != 0 && math.Abs(f) < math.Pow10(digits):
+		return strconv.AppendInt(b, int64(f), 10)
+	case math.IsInf(f, 1):
+		return append(b, "inf"...)
+	case math.IsInf(f, -1):
+		return append(b, "-inf"...)
 	case math.IsNaN(f):
-		return "-nan" // as Redis on x86 prints 0/0
+		return append(b, "-nan"...) // as Redis on x86 prints 0/0
 	}
-	return strconv.FormatFloat(f, 'g', digits, 64)
+	return strconv.AppendFloat(b, f, 'g', digits, 64)
 }
 
 // isStringLike reports whether a value is a string or a number, which Lua turns into one where a
 // string is needed.
 func isStringLike(v glua.LValue) bool {
-	return v.Type() == glua.LTString || v.Type() == glua.LTNumber
+	switch v.(type) {
+	case glua.LString, glua.LNumber:
+		return true
+	}
+	return false
 }
 
 // plainString returns a string or number as a string, anything else as nothing.

@@ -52,7 +52,8 @@ func (s *state) msgpackPack(L *glua.LState) int {
 
 func (s *state) pack(L *glua.LState, out []byte, v glua.LValue, depth int) []byte {
 	s.tick(L)
-	s.fits(L, len(out)+len(plainString(v)))
+	text, _ := v.(glua.LString)
+	s.fits(L, len(out)+len(text))
 	switch v := v.(type) {
 	case glua.LBool:
 		return msgp.AppendBool(out, bool(v))
@@ -180,11 +181,11 @@ func (s *state) unpackTable(
 		read = msgp.ReadMapHeaderBytes
 	}
 	n, rest, err := read(in)
-	size := int(min(n, 64)) // n comes from untrusted data
-	t := L.CreateTable(size, 0)
+	items, named := int(min(n, 64)), 0 // n comes from untrusted data
 	if isMap {
-		t = L.CreateTable(0, size)
+		items, named = 0, items
 	}
+	t := L.CreateTable(items, named)
 	for i := uint32(1); i <= n && err == nil; i++ {
 		var k glua.LValue = glua.LNumber(i)
 		if isMap {

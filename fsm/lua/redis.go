@@ -67,13 +67,22 @@ func (s *state) redisCall(L *glua.LState, raise bool) int {
 		if s.inner.Overflowed() {
 			s.fits(L, -1) // the reply is cut off: the script must not see it
 		}
-		reply, failed = (&decoder{s: s, L: L, in: s.inner.Bytes()}).value(),
-			s.inner.Bytes()[0] == '-'
+		kind := s.inner.Bytes()[0]
+		if (kind == '+' || kind == '*') && s.resultIsUnused(L) {
+			return 0 // a table costs more than most commands
+		}
+		reply, failed = (&decoder{s: s, L: L, in: s.inner.Bytes()}).value(), kind == '-'
 	}
 	if failed && raise {
 		s.throw(L, reply)
 	}
 	return push(L, reply)
+}
+
+// resultIsUnused reports whether the running library function was called as a statement.
+func (s *state) resultIsUnused(L *glua.LState) bool {
+	_, site, _ := s.frame(L, 1)
+	return site.Statement
 }
 
 // maxReply is the size in bytes at which a command's reply to a script is cut off.
@@ -91,24 +100,58 @@ func (s *state) runCommand(args [][]byte) {
 	s.run.ctx.Call(args, &s.inner)
 }
 
-// arguments returns the arguments of a call; false: one of them is neither string nor number.
+// arguments returns the arguments of a call, which are valid until the next one; false: one of them
+// is neither string nor number.
 func (s *state) arguments(L *glua.LState) (args [][]byte, ok bool) {
-	args = make([][]byte, L.GetTop())
+	const numberBytes = 24 // at most
 	size := 0
-	for i := range args {
+	for i := range L.GetTop() {
 		switch v := L.Get(i + 1).(type) {
 		case glua.LString:
 			size += len(v) // the same string may stand there thousands of times
-			s.fits(L, size)
-			args[i] = []byte(v)
 		case glua.LNumber:
-			args[i] = []byte(formatNumber(float64(v), 17))
+			size += numberBytes
 		default:
 			return nil, false
 		}
 	}
+	s.fits(L, size)
 	s.watch.took(size)
+	text, args := s.args.room(size)
+	for i := range L.GetTop() {
+		from := len(text)
+		switch v := L.Get(i + 1).(type) {
+		case glua.LString:
+			text = append(text, v...)
+		case glua.LNumber:
+			text = appendNumber(text, float64(v), 17)
+		}
+		args = append(args, text[from:len(text):len(text)])
+	}
+	if len(args) <= keptArguments && size <= keptBytes {
+		s.args = argumentBuffers{text, args}
+	}
 	return args, true
+}
+
+// argumentBuffers is the memory that a state uses again for the arguments of each call.
+type argumentBuffers struct {
+	text []byte
+	list [][]byte
+}
+
+// The largest buffers that a state keeps.
+const (
+	keptBytes     = 64 << 10
+	keptArguments = 2048
+)
+
+// room returns empty buffers, of which text takes so many bytes.
+func (b argumentBuffers) room(size int) (text []byte, list [][]byte) {
+	if b.text == nil || size > cap(b.text) { // the old list would keep the old text alive
+		return make([]byte, 0, size), nil
+	}
+	return b.text[:0], b.list[:0]
 }
 
 // fieldTable returns an error or a status as scripts see it.
@@ -243,17 +286,17 @@ type decoder struct {
 func (d *decoder) value() glua.LValue {
 	d.s.tick(d.L) // a value takes many times the memory of its bytes
 	end := bytes.IndexByte(d.in, '\r')
-	kind, text := d.in[0], string(d.in[1:end])
+	kind, line := d.in[0], d.in[1:end]
 	d.in = d.in[end+len("\r\n"):]
 	n := 0
 	if strings.IndexByte("$*=%~|", kind) >= 0 {
-		if n, _ = strconv.Atoi(text); n < 0 {
+		if n, _ = strconv.Atoi(string(line)); n < 0 {
 			return glua.LFalse
 		}
 	}
 	switch kind {
 	case ':':
-		i, _ := strconv.ParseInt(text, 10, 64)
+		i, _ := strconv.ParseInt(string(line), 10, 64)
 		return glua.LNumber(i)
 	case '$':
 		return glua.LString(d.take(n))
@@ -264,22 +307,22 @@ func (d *decoder) value() glua.LValue {
 		}
 		return t
 	case '+':
-		return fieldTable(d.L, "ok", text)
+		return fieldTable(d.L, "ok", string(line))
 	case '-':
-		t := fieldTable(d.L, "err", text)
+		t := fieldTable(d.L, "err", string(line))
 		t.RawSetString(countedField, glua.LTrue)
 		return t
 	case '_':
 		return glua.LNil
 	case '#':
-		return glua.LBool(text == "t")
+		return glua.LBool(string(line) == "t")
 	case ',':
-		f, _ := strconv.ParseFloat(text, 64)
+		f, _ := strconv.ParseFloat(string(line), 64)
 		return wrapped(d.L, "double", glua.LNumber(f))
 	case '(':
-		return wrapped(d.L, "big_number", glua.LString(text))
+		return wrapped(d.L, "big_number", glua.LString(line))
 	case '=':
-		text = d.take(n) // "txt:" and the string
+		text := d.take(n) // "txt:" and the string
 		t := wrapped(d.L, "string", glua.LString(text[4:]))
 		t.RawSetString("format", glua.LString(text[:3]))
 		return wrapped(d.L, "verbatim_string", t)

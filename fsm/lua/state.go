@@ -1,6 +1,8 @@
 package lua
 
 import (
+	"strings"
+
 	glua "github.com/yuin/gopher-lua"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -38,7 +40,7 @@ type state struct {
 	shields []*glua.LState // threads for pcall, by depth
 	watch   *watch
 	allocs  allocMeter
-	co      coroutines
+	co      threads
 	null    *glua.LUserData // cjson.null
 	texts   *glua.LTable    // the table string, not locked
 	sparse  *glua.LTable    // the metatable of tables with far keys, see table.go
@@ -52,7 +54,8 @@ type state struct {
 	libraryGlobals, libraryAPI *glua.LTable
 	instances                  map[string]*instance // by the name of the library
 
-	inner resp.Writer // replies of redis.call
+	args  argumentBuffers // of redis.call
+	inner resp.Writer     // replies of redis.call
 	run   run
 }
 
@@ -68,12 +71,14 @@ type run struct {
 	depth  int               // calls of protect that are going on
 	nested int               // calls from Go into Lua that are going on, on all threads
 	floor  int               // nested when the running coroutine was resumed; 0 outside of any
-	active []*glua.LState    // coroutines that are going on, outermost first
+	active []*coroutine      // coroutines that are going on, outermost first
 	json   jsonConfig
 
 	registering *registration // while a library registers its functions
 	instance    *instance     // while a function runs
-	overflowed  bool          // a stack was full: that may leave any function half done
+	emptied     emptied
+	raising     bool // the panic of raise is under way
+	overflowed  bool // a stack was full: that may leave any function half done
 }
 
 // newState makes a state with all that scripts see, locked.
@@ -90,7 +95,7 @@ func newState(e *Engine, user string) *state {
 	})
 	s.shield = s.L.NewFunction(s.shielded)
 	s.start = s.L.NewFunction(s.begin)
-	s.co = s.openCoroutines()
+	s.co = s.openThreads()
 	s.globals = s.L.NewTable()
 	s.openLibraries()
 	s.openMetatables()
@@ -140,9 +145,16 @@ func (s *state) begin(L *glua.LState) int {
 }
 
 func (s *state) strings(list [][]byte) *glua.LTable {
+	size := 0
+	for _, b := range list {
+		size += len(b)
+	}
+	var all strings.Builder // one allocation for all
+	all.Grow(size)
 	t := s.L.CreateTable(len(list), 0)
 	for i, b := range list {
-		t.RawSetInt(i+1, glua.LString(b))
+		all.Write(b)
+		t.RawSetInt(i+1, glua.LString(all.String()[all.Len()-len(b):]))
 	}
 	return t
 }
@@ -157,8 +169,7 @@ func (s *state) end() (intact bool) {
 	s.L.SetTop(0)
 	s.globals.RawSetString("KEYS", glua.LNil)
 	s.globals.RawSetString("ARGV", glua.LNil)
-	const keep = 64 << 10 // bytes of a buffer worth keeping
-	if cap(s.inner.Bytes()) > keep {
+	if cap(s.inner.Bytes()) > keptBytes {
 		s.inner = resp.Writer{}
 	}
 	return intact
@@ -228,20 +239,30 @@ func (s *state) protect(L *glua.LState, nargs int) *glua.ApiError {
 // shielded calls its first argument with the others, with our hook for errors.
 func (s *state) shielded(L *glua.LState) int {
 	L.Panic = s.raise
-	defer withoutTrace()
+	defer s.withoutTrace()
+	if fn, ok := L.Get(1).(*glua.LFunction); ok && fn.IsG { // a panic pays for each Go frame
+		L.Remove(1)
+		return fn.GFunction(L)
+	}
 	L.Call(L.GetTop()-1, glua.MultRet)
 	return L.GetTop()
 }
 
-// withoutTrace passes a panic on as an error that has a stack trace, so that gopher-lua builds
-// none. That takes time quadratic in the depth and memory for each tail call so far, and may panic.
-func withoutTrace() {
-	if p := recover(); p != nil {
+// noTrace is the stack trace of our errors. If there were none, gopher-lua would build one. That
+// takes time quadratic in the depth and memory for each tail call so far, and may panic.
+const noTrace = "-"
+
+// withoutTrace passes a panic on as an error with noTrace. It leaves those of [state.raise] alone:
+// a second panic would double the cost of an error.
+func (s *state) withoutTrace() {
+	if s.run.raising {
+		s.run.raising = false
+	} else if p := recover(); p != nil {
 		e, ok := p.(*glua.ApiError)
 		if !ok {
 			e = &glua.ApiError{Type: glua.ApiErrorPanic}
 		}
-		e.StackTrace = "-"
+		e.StackTrace = noTrace
 		panic(e)
 	}
 }

@@ -14,7 +14,7 @@ import (
 // nils up to it: seen[id] = true would take hundreds of megabytes. So an index more than maxGap
 // past the end is stored as a farKey, which gopher-lua does not take for a number. Such a table is
 // sparse. It has the metatable state.sparse, which scripts never see, and whose __index finds what
-// the virtual machine has missed in the array.
+// the virtual machine has missed in the array. A table that is being [emptied] gets it too.
 //
 // Far keys move into the array when it reaches them, so all are above the table's length plus one.
 // Whoever counts from 1 up to the first nil, or to the length, need not know of them.
@@ -54,6 +54,7 @@ func rawGet(t *glua.LTable, k glua.LValue) glua.LValue {
 // rawSet does t[k] = v without regard to metatables.
 func (s *state) rawSet(L *glua.LState, t *glua.LTable, k, v glua.LValue) {
 	s.willChange(L, t)
+	s.run.emptied.noteStore(t, k, v)
 	if i, ok := arrayIndex(k); ok {
 		s.setIndex(L, t, i, v)
 		return
@@ -174,6 +175,44 @@ func next(t *glua.LTable, k glua.LValue) (key, value glua.LValue) {
 	}
 	if far, ok := key.(farKey); ok {
 		key = glua.LNumber(far)
+	}
+	return key, value
+}
+
+// emptied is the table from which a key was last removed. gopher-lua keeps the places of removed
+// keys, and next(t) would pass them all again at each call.
+type emptied struct {
+	table *glua.LTable
+	// first is what next(t) has returned last, or nil. No key has been stored before it since: the
+	// table has the metatable state.sparse, through which even t.name = v reaches rawSet.
+	first glua.LValue
+}
+
+// noteStore is called before t[k] = v.
+func (e *emptied) noteStore(t *glua.LTable, k, v glua.LValue) {
+	switch {
+	case t != e.table:
+		if v == glua.LNil {
+			*e = emptied{table: t}
+		}
+	case v != glua.LNil && rawGet(t, k) == glua.LNil:
+		*e = emptied{}
+	}
+}
+
+// next is Lua's function of that name.
+func (s *state) next(t *glua.LTable, k glua.LValue) (key, value glua.LValue) {
+	e := &s.run.emptied
+	if t != e.table || k != glua.LNil || t.Metatable != glua.LNil && t.Metatable != s.sparse {
+		return next(t, k)
+	}
+	if e.first != nil {
+		if k = e.first; rawGet(t, k) != glua.LNil {
+			return k, rawGet(t, k)
+		}
+	}
+	if key, value = next(t, k); key != glua.LNil {
+		e.first, t.Metatable = key, s.sparse
 	}
 	return key, value
 }

@@ -38,3 +38,20 @@ func TestRemoveLeavesNoNilsBehindTheEnd(t *testing.T) {
 		t.Errorf("the array ends with %v", last)
 	}
 }
+
+// A key that is planted behind the back of the state shows whether next passes the removed ones.
+func TestNextDoesNotPassRemovedKeysAgain(t *testing.T) {
+	s := newState(NewEngine(nil, nil), "")
+	table := s.L.NewTable()
+	for _, k := range []string{"a", "b", "c"} {
+		table.RawSetString(k, glua.LTrue)
+	}
+	for range 2 {
+		k, _ := s.next(table, glua.LNil)
+		s.rawSet(s.L, table, k, glua.LNil)
+	}
+	table.RawSetString("a", glua.LTrue)
+	if k, _ := s.next(table, glua.LNil); k != glua.LString("c") {
+		t.Errorf("next has found %v", k)
+	}
+}

@@ -74,6 +74,8 @@ type Site struct {
 	Names []string
 	// Method is set at a call of the form a:b().
 	Method bool
+	// Statement is set at a call whose results are dropped.
+	Statement bool
 }
 
 // The guards: what the sandbox gives the program. The names cannot be written in Lua.

@@ -266,6 +266,7 @@ func (p *parser) functionStatement(line int) ast.Stmt {
 func (p *parser) expressionStatement(line int) ast.Stmt {
 	e := p.suffixed()
 	if call, ok := e.(*ast.FuncCallExpr); ok && !p.bare {
+		p.sites[call.Line()].Statement = true
 		return at(&ast.FuncCallStmt{Expr: e}, call.Line())
 	}
 	p.mustBeTarget(e)
