@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -100,7 +101,7 @@ func (c *Conn) Pipeline(commands ...[]string) []Reply {
 // AppendCommand appends a command as it is sent. A word that is neither a string nor bytes is
 // written as fmt prints it.
 func AppendCommand[Word any](b []byte, words ...Word) []byte {
-	b = fmt.Appendf(b, "*%d\r\n", len(words))
+	b = appendHead(b, '*', len(words))
 	for _, word := range words {
 		switch w := any(word).(type) {
 		case []byte:
@@ -115,7 +116,11 @@ func AppendCommand[Word any](b []byte, words ...Word) []byte {
 }
 
 func appendWord[Word string | []byte](b []byte, w Word) []byte {
-	return append(append(fmt.Appendf(b, "$%d\r\n", len(w)), w...), "\r\n"...)
+	return append(append(appendHead(b, '$', len(w)), w...), "\r\n"...)
+}
+
+func appendHead(b []byte, kind byte, length int) []byte {
+	return append(strconv.AppendInt(append(b, kind), int64(length), 10), "\r\n"...)
 }
 
 // Send sends commands that AppendCommand has written, and does not wait: the caller calls Receive
