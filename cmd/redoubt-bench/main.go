@@ -24,6 +24,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -69,6 +70,7 @@ type mode struct {
 	rounds  bool     // -rounds has a meaning
 	noRedis bool     // redis-server is not measured
 	valkey  bool     // Valkey is
+	sweeps  bool     // -only is a regular expression; the newer servers take part if they are there
 }
 
 // modes are in the order of the usage text.
@@ -90,6 +92,8 @@ func modes() []mode {
 			summary: "requests a second and CPU time, from one to eight groups"},
 		{name: "families", run: (*bench).families, choices: ids(familyWorkloads()), rounds: true,
 			summary: "requests a second of one test for each family of commands"},
+		{name: "sweep", run: (*bench).sweep, rounds: true, valkey: true, sweeps: true,
+			summary: "CPU time of every command beside redis-server's, the worst ratios first"},
 		{name: "latency", run: (*bench).latency, choices: []string{"set", "get"},
 			summary: "latency at half of the peak rate, without and with a snapshot going on"},
 		{name: "reads", run: (*bench).reads,
@@ -117,7 +121,9 @@ type bench struct {
 	scale     float64
 	rounds    int
 	failovers int
-	only      []string // of the mode's choices; none: all
+	only      []string       // of the mode's choices; none: all
+	matching  *regexp.Regexp // -only of the sweep
+	seed      uint64
 	systems   []system // the first is what the others are compared with
 	extra     []string // further arguments for each Redoubt node
 	dir       string
@@ -146,14 +152,17 @@ func (b *bench) parse(args []string) (err error) {
 	f.IntVar(&b.rounds, "rounds", 3, "how often everything is measured; the table shows medians")
 	f.IntVar(&b.failovers, "failover", 0, "measure this many failovers of each kind")
 	only := f.String("only", "", "comma-separated workloads or kinds of values; a wrong one "+
-		"lists them")
+		"lists them. For the sweep, a regular expression for the titles of its rows")
+	f.Uint64Var(&b.seed, "seed", 1, "from which the sweep makes its inputs")
 	dir := f.String("dir", ".", "where data directories are made; on the disk to be measured")
 	redoubt := f.String("redoubt", filepath.Join(filepath.Dir(self), "redoubt-server"),
 		`redoubt-server, or "none"`)
 	other := f.String("other", "none", "redoubt-server of another build, to be measured too")
 	redis := f.String("redis", "redis-server", `redis-server to compare with, or "none"`)
-	valkey := f.String("valkey", installed(self, "valkey-server"),
-		`valkey-server for -what cluster, or "none"; scripts/newer.sh installs one`)
+	valkey := f.String("valkey", installed(self, "valkey-server", "valkey-server"),
+		`valkey-server for cluster and sweep, or "none"; scripts/newer.sh installs one`)
+	redis8 := f.String("redis8", installed(self, "redis-server", "none"),
+		`redis-server 8 for the sweep, or "none"; that script installs it too`)
 	if err := f.Parse(args); err != nil {
 		return err
 	}
@@ -173,22 +182,26 @@ func (b *bench) parse(args []string) (err error) {
 	if b.mode.noRedis {
 		*redis = "none"
 	}
-	if !b.mode.valkey {
+	if _, err := exec.LookPath(*valkey); !b.mode.valkey ||
+		err != nil && b.mode.sweeps && !given["valkey"] {
 		*valkey = "none"
+	}
+	if !b.mode.sweeps {
+		*redis8 = "none"
 	}
 	b.extra = f.Args()
 	b.dir, err = filepath.Abs(*dir)
 	return cmp.Or(err, b.find([]system{
-		{redisName, *redis}, {valkeyName, *valkey}, {redoubtName, *redoubt}, {otherName, *other},
+		{redisName, *redis}, {valkeyName, *valkey}, {redis8Name, *redis8},
+		{redoubtName, *redoubt}, {otherName, *other},
 	}))
 }
 
-// installed returns the server that scripts/newer.sh has put beside this program, or else its bare
-// name, for the PATH.
-func installed(self, server string) string {
+// installed returns the server that scripts/newer.sh has put beside this program, if it has.
+func installed(self, server, otherwise string) string {
 	found, _ := filepath.Glob(filepath.Join(filepath.Dir(self), server+"-*", "bin", server))
 	if found == nil {
-		return server
+		return otherwise
 	}
 	return found[len(found)-1]
 }
@@ -204,7 +217,7 @@ func usage(f *flag.FlagSet) {
 }
 
 // choose finds the mode, and makes sure that the flags that were given fit it.
-func (b *bench) choose(what string, given map[string]bool) error {
+func (b *bench) choose(what string, given map[string]bool) (err error) {
 	i := slices.IndexFunc(modes(), func(m mode) bool { return m.name == what })
 	if i < 0 {
 		return fmt.Errorf("-what: there is no %q; -h lists what there is", what)
@@ -223,6 +236,11 @@ func (b *bench) choose(what string, given map[string]bool) error {
 		return fmt.Errorf("-failover has no meaning with -what %s", what)
 	case given["rounds"] && !b.mode.rounds:
 		return fmt.Errorf("-rounds has no meaning with -what %s", what)
+	case given["seed"] && !b.mode.sweeps:
+		return fmt.Errorf("-seed has no meaning with -what %s", what)
+	case b.mode.sweeps:
+		b.matching, err = regexp.Compile("(?i)" + strings.Join(b.only, ","))
+		return err
 	case given["only"] && b.mode.choices == nil:
 		return fmt.Errorf("-only has no meaning with -what %s", what)
 	}

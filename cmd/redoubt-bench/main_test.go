@@ -69,6 +69,8 @@ func TestSettingsRefused(t *testing.T) {
 		{"-what memory -only xadd", "hashes"},
 		{"-what memory -rounds 2", "-rounds has no meaning with -what memory"},
 		{"-what reads -only set1", "-only has no meaning"},
+		{"-what sweep -only (", "missing closing )"},
+		{"-seed 2", "-seed has no meaning"},
 		{"-whatever", "not defined"},
 	} {
 		_, err := parsed(c.args)

@@ -53,7 +53,7 @@ func (b *bench) restarts(ctx context.Context, v *servers, n int) error {
 	}
 	for i := range v.Len() {
 		// redis-server would still load its append only file, so that is turned off.
-		if err := cmp.Or(v.last(ctx, i, []string{"SAVE"}).Err, v.configureRedis(i, "no")); err != nil {
+		if err := cmp.Or(v.last(ctx, i, []string{"SAVE"}).Err, v.configure(i, "no")); err != nil {
 			return fmt.Errorf("a snapshot of node %d: %w", i, err)
 		}
 	}

@@ -28,6 +28,7 @@ type system struct{ name, path string }
 const (
 	redisName   = "redis-server"
 	valkeyName  = "Valkey"
+	redis8Name  = "Redis 8"
 	redoubtName = "Redoubt"
 	otherName   = "the other build"
 )
@@ -42,6 +43,8 @@ type shape struct {
 	cluster           bool // the nodes speak CLUSTER; those of Redoubt always do
 	standalone        bool // they open their standalone ports
 	http              bool // they open http-port
+
+	certificate string // a file with the key too, if they are to open tls-port
 
 	redisArgs, redoubtArgs []string // further ones for each node
 }
@@ -128,7 +131,7 @@ func (v *servers) remove() {
 
 func (v *servers) launch(ctx context.Context) error {
 	for i := range v.Len() {
-		if err := v.configureRedis(i, "yes"); err != nil {
+		if err := v.configure(i, "yes"); err != nil {
 			return err
 		}
 		if err := v.Launch(i); err != nil {
@@ -151,14 +154,23 @@ func (v *servers) launch(ctx context.Context) error {
 	return v.settle(ctx)
 }
 
-// configureRedis writes the redis.conf of a redis-server. A master waits for no further replicas
+// tlsAddr is where a node with a certificate speaks TLS: on a port that is kept free for it.
+func (v *servers) tlsAddr(i int) string { return v.SentinelAddr(i) }
+
+// configure writes the redis.conf of a node. A master of redis-server waits for no further replicas
 // before it sends its data to one, as it would for five seconds.
-func (v *servers) configureRedis(i int, appendOnly string) error {
+func (v *servers) configure(i int, appendOnly string) error {
+	var text string
+	if v.certificate != "" {
+		_, port, _ := strings.Cut(v.tlsAddr(i), ":")
+		text = fmt.Sprintf("tls-port %s\ntls-auth-clients no\ntls-cert-file %[2]q\n"+
+			"tls-key-file %[2]q\ntls-ca-cert-file %[2]q\n", port, v.certificate)
+	}
 	if !v.redis {
-		return nil
+		return v.Configure(i, text)
 	}
 	dir := filepath.Join(v.Dir, strconv.Itoa(i))
-	text := fmt.Sprintf("dir %q\nsave \"\"\nappendonly %s\nrepl-diskless-sync-delay 0\n", dir,
+	text += fmt.Sprintf("dir %q\nsave \"\"\nappendonly %s\nrepl-diskless-sync-delay 0\n", dir,
 		appendOnly)
 	if i >= v.masters && !v.cluster {
 		text += fmt.Sprintf("replicaof 127.0.0.1 %d\n", v.Port(0))

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"io"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -103,5 +104,31 @@ func TestClusterOfRealServers(t *testing.T) {
 		if n := strings.Count(out.String(), text); n != want {
 			t.Errorf("%q is there %d times, not %d, in\n%s", text, n, want, &out)
 		}
+	}
+}
+
+// TestSweepOfRealServers runs every case in every way, with the shortest batches: none may fail.
+func TestSweepOfRealServers(t *testing.T) {
+	tier.Need(t, "redis-server")
+	tier.Need(t, "redis-cli")
+	dir := t.TempDir()
+	tool := exec.Command("go", "build", "-o", dir, "../redoubt-cluster")
+	if out, err := tool.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	args := []string{"-what", "sweep", "-rounds", "1", "-n", "0.001", "-dir", dir,
+		"-redoubt", buildServer(t, dir), "-valkey", redis.Valkey9.Path(t, "valkey-server"),
+		"-redis8", redis.Redis8.Path(t, "redis-server"), "--", "--cluster-node-timeout", "5000"}
+	var out bytes.Buffer
+	if err := run(t.Context(), args, &out, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(out.String()) {
+		if strings.Contains(line, "failed: ") {
+			t.Error(line)
+		}
+	}
+	if n := strings.Count(out.String(), "| rival |"); n != len(sweepWays())+1 {
+		t.Errorf("there are %d tables of cases", n)
 	}
 }
