@@ -38,6 +38,7 @@ func (r *runner) wait(op *Op, want command.Wait) {
 	if until := r.ctx.Now + want.Millis; want.Millis > 0 && until > 0 { // until <= 0: overflow
 		w.until = until
 	}
+	w.findReaders()
 	ws.add(w)
 	r.left = w
 }
@@ -88,12 +89,20 @@ func (r *runner) changed(database uint32, key []byte) {
 
 // kindOf returns the kind of a key's value, 0 if there is none.
 func (r *runner) kindOf(database uint32, key []byte) keyspace.Kind {
+	if v := r.valueOf(database, key); v != nil {
+		return v.Kind()
+	}
+	return 0
+}
+
+// valueOf returns a key's value, nil if there is none.
+func (r *runner) valueOf(database uint32, key []byte) keyspace.Value {
 	d := r.m.keys.Slot(slotmap.KeySlot(key)).In(database)
 	v, expire, ok := d.Lookup(key)
 	if !ok || expired(expire, r.ctx.Now) {
-		return 0
+		return nil
 	}
-	return v.Kind()
+	return v
 }
 
 // serveWaiters runs the commands that wait for ready keys, and reports whether any key was ready.
@@ -134,6 +143,10 @@ func (m *Machine) serveChanged() {
 func (r *runner) serveQueue(first *place, limit int) {
 	ws, after := &r.m.waiters, uint64(0)
 	first.noted = false
+	if first.kind == keyspace.KindStream && r.ctx.Level >= slotmap.LevelThird {
+		r.serveReaders(first.database, first.key, limit)
+		return
+	}
 	for {
 		kind := r.kindOf(first.database, first.key)
 		next := ws.next(first.database, first.key, first.kind, after)

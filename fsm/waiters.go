@@ -25,7 +25,8 @@ import (
 //     that they wait for. Those that match are ready, in the order in which they became so.
 //  3. When the command, the transaction or the script is over, serveWaiters looks at the ready
 //     keys. As long as such a key holds what is wanted, the waiters' commands run, the oldest
-//     waiter's first. Their writes may make other keys ready.
+//     waiter's first. Their writes may make other keys ready. Those for which a stream has nothing
+//     are passed over (waiters_stream.go).
 //  4. A waiter ends without an element by an entry too (Ending): it times out; a
 //     request withdraws it, since its client is gone or was unblocked; its slot is no longer served
 //     here; or another term begins. Either it was served before that entry or it never is. So a
@@ -105,7 +106,8 @@ type waiter struct {
 	gone     bool          // also wake it when the key no longer has a value of that kind
 	until    int64         // ms; 0: for ever
 	keys     [][]byte
-	sender   sender // zero unless its command had a ticket
+	readers  []reader // one for each key, if it waits for streams
+	sender   sender   // zero unless its command had a ticket
 }
 
 // place is a waiter's position in the queue for one key and kind.
@@ -119,8 +121,13 @@ type place struct {
 }
 
 func (p *place) before(q *place) bool {
-	return cmp.Or(cmp.Compare(p.database, q.database), bytes.Compare(p.key, q.key),
-		cmp.Compare(p.kind, q.kind), cmp.Compare(p.number, q.number)) < 0
+	if p.database != q.database {
+		return p.database < q.database
+	}
+	if order := bytes.Compare(p.key, q.key); order != 0 {
+		return order < 0
+	}
+	return p.kind < q.kind || p.kind == q.kind && p.number < q.number
 }
 
 func (p *place) sameQueue(q *place) bool {
@@ -136,6 +143,8 @@ type waiters struct {
 	queues *btree.BTreeG[*place]
 	limits *btree.BTreeG[*waiter] // waiters with a time-out, by deadline
 	pivot  place                  // reusable search key for queues
+
+	readers readers
 
 	ready []*place // heads of the queues whose keys have changed
 	ended []ended  // waits that have a client in this process, or a ticket
@@ -171,6 +180,7 @@ type waitersMark struct {
 const waitersDegree = 16
 
 func (ws *waiters) init() {
+	ws.readers.init()
 	ws.all = btree.NewG(waitersDegree, func(a, b *waiter) bool { return a.Number < b.Number })
 	ws.queues = btree.NewG(waitersDegree, (*place).before)
 	ws.limits = btree.NewG(waitersDegree, func(a, b *waiter) bool {
@@ -192,6 +202,9 @@ func (ws *waiters) add(w *waiter) {
 			ws.queues.ReplaceOrInsert(&place{w.database, key, 0, w.Number, w, false})
 		}
 	}
+	for i := range w.readers {
+		ws.readers.all.ReplaceOrInsert(&w.readers[i])
+	}
 	ws.count(w, 1)
 	ws.note(w, true)
 }
@@ -202,10 +215,15 @@ func (ws *waiters) remove(w *waiter) {
 		ws.limits.Delete(w)
 	}
 	for _, key := range w.keys {
-		ws.queues.Delete(&place{w.database, key, w.kind, w.Number, w, false})
-		if w.gone {
-			ws.queues.Delete(&place{w.database, key, 0, w.Number, w, false})
+		ws.pivot = place{database: w.database, key: key, kind: w.kind, number: w.Number}
+		ws.queues.Delete(&ws.pivot)
+		if ws.pivot.kind = 0; w.gone {
+			ws.queues.Delete(&ws.pivot)
 		}
+	}
+	ws.pivot.key = nil
+	for i := range w.readers {
+		ws.readers.all.Delete(&w.readers[i])
 	}
 	ws.count(w, -1)
 	ws.note(w, false)
@@ -406,6 +424,7 @@ func decodeWaiters(field []byte, table *command.Table) (f frozenWaiters, err err
 				return f, fmt.Errorf("%w: a client waits in %q", ErrUnknownCommand, w.args[0])
 			}
 		}
+		w.findReaders()
 		ws.all.ReplaceOrInsert(w)
 	}
 	for len(d.rest) > 0 {

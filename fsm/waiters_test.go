@@ -18,9 +18,11 @@ type waitRig struct {
 	told    []string // what clients were told since the last look
 }
 
-func newWaitRig(t testing.TB) *waitRig {
+func newWaitRig(t testing.TB) *waitRig { return newWaitRigAt(t, slotmap.NewestLevel) }
+
+func newWaitRigAt(t testing.TB, level slotmap.Level) *waitRig {
 	r := &waitRig{rig: newRig(t), replica: New(Options{Table: testTable(t)})}
-	r.apply(EncodeTick(Header{Kind: KindTick, Level: slotmap.NewestLevel, Now: r.now}, TickBody{}))
+	r.apply(EncodeTick(Header{Kind: KindTick, Level: level, Now: r.now}, TickBody{}))
 	r.follow()
 	return r
 }
@@ -90,7 +92,7 @@ func TestWorkOfWaitersAddsUp(t *testing.T) {
 
 func TestWaitersThatGoOnWaitingCount(t *testing.T) {
 	const keys = 1000
-	r := newWaitRig(t)
+	r := newWaitRigAt(t, slotmap.LevelSecond)
 	r.run("FLUSHDB")
 	flush := r.m.run.looked
 	var names strings.Builder

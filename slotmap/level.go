@@ -58,6 +58,7 @@ const (
 	//   - Tunnels (bus.KindTunnel), and their binary messages (shardgroup/forward/codec.go).
 	//   - SORT with patterns that name keys in any slot.
 	//   - A SCAN that comes with a slot goes through the cluster (fsm/command/scan_cluster.go).
+	//   - Waiters for which a stream has nothing count as no work (fsm/waiters_stream.go).
 	//   - The calls of a backup (shardgroup/backup).
 	LevelThird Level = 3
 

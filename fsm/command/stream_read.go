@@ -2,6 +2,7 @@ package command
 
 import (
 	"bytes"
+	"iter"
 	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
@@ -103,9 +104,7 @@ func parseXread(a *Args) readOptions      { return parseRead(a, false) }
 func parseXreadgroup(a *Args) readOptions { return parseRead(a, true) }
 
 func parseRead(a *Args, grouped bool) (o readOptions) {
-	for at := 1; at < len(a.All) && !a.Failed() && o.keys == nil; {
-		at += o.take(a, at, grouped)
-	}
+	o.takeAll(a, grouped)
 	switch {
 	case o.keys == nil:
 		a.Fail(resp.ErrSyntax)
@@ -115,6 +114,12 @@ func parseRead(a *Args, grouped bool) (o readOptions) {
 		a.LimitWait(o.keys)
 	}
 	return o
+}
+
+func (o *readOptions) takeAll(a *Args, grouped bool) {
+	for at := 1; at < len(a.All) && !a.Failed() && o.keys == nil; {
+		at += o.take(a, at, grouped)
+	}
 }
 
 // take reads the option at a position and returns how many arguments it took.
@@ -301,4 +306,59 @@ func (o *readOptions) serve(c *Ctx, after []keyspace.StreamID) bool {
 		c.W.InsertMap(start, n)
 	}
 	return n > 0
+}
+
+// Cursor is where a client waits in a stream: behind an id, or behind what a group has read.
+type Cursor struct {
+	InGroup bool
+	group   []byte
+	after   keyspace.StreamID
+}
+
+// Cursors returns the keys and cursors of an XREAD or XREADGROUP that waits, from its Wait.Args.
+func Cursors(args [][]byte) iter.Seq2[[]byte, Cursor] {
+	return func(yield func([]byte, Cursor) bool) {
+		var o readOptions
+		a := Args{All: args}
+		o.takeAll(&a, true)
+		for i, key := range o.keys {
+			cursor := Cursor{InGroup: o.group != nil, group: o.group}
+			if id := string(o.ids[i]); !cursor.InGroup && id != "$" && id != "+" {
+				cursor.after = a.StreamID(o.ids[i], 0)
+			}
+			if !yield(key, cursor) {
+				return
+			}
+		}
+	}
+}
+
+// Compare sorts cursors: those of XREAD by their ids, then those of groups by name.
+func (p *Cursor) Compare(q *Cursor) int {
+	switch {
+	case p.InGroup != q.InGroup:
+		return int(bitOf(p.InGroup) - bitOf(q.InGroup))
+	case p.InGroup:
+		return bytes.Compare(p.group, q.group)
+	}
+	return p.after.Compare(q.after)
+}
+
+// StreamHead is a stream with the id of its last entry.
+type StreamHead struct {
+	Stream *keyspace.Stream
+	top    keyspace.StreamID
+}
+
+// HeadOf returns the head of a stream, and counts the work.
+func (c *Ctx) HeadOf(s *keyspace.Stream) StreamHead { return StreamHead{s, topOf(c, s)} }
+
+// Answers reports whether a client that waits at a cursor may get entries, or the error that its
+// group is gone. If not, its command would only wait again.
+func (h StreamHead) Answers(at *Cursor) bool {
+	if !at.InGroup {
+		return h.top.Compare(at.after) > 0
+	}
+	g := h.Stream.Group(at.group)
+	return g == nil || h.top.Compare(g.Last()) > 0
 }

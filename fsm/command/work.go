@@ -241,6 +241,9 @@ func ParseSteps(args [][]byte) int {
 	return size / parsedBytes
 }
 
+// CompareSteps returns how many elements it counts as to compare so many, and answer none.
+func CompareSteps(elements int) int { return elements / comparedSteps }
+
 // floatSteps returns how many elements it counts as to read a long double, and to print one of its
 // size. It is 0 for most numbers.
 func floatSteps(text []byte) int {
