@@ -113,8 +113,17 @@ func (m *Machine) changeGate(slot uint16, c *GateChange) (shut bool) {
 	shut = *gate != GateNone && c.Gate != GateOwned
 	m.gateMu.Lock()
 	defer m.gateMu.Unlock()
-	*gate, *epoch = c.Gate, c.Epoch
+	m.storeGate(slot, c.Gate, c.Epoch)
 	return shut
+}
+
+func (m *Machine) storeGate(slot uint16, gate Gate, epoch uint64) {
+	if m.serves(slot) {
+		m.open--
+	}
+	if m.gates[slot], m.epochs[slot] = gate, epoch; m.serves(slot) {
+		m.open++
+	}
 }
 
 // drop deletes keys, up to a limit, and returns how many.

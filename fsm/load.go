@@ -37,7 +37,7 @@ func (m *Machine) adopt(s *frozenState) {
 	for i := range s.gates {
 		g := &s.gates[i]
 		for slot := int(g.From); slot <= int(g.To); slot++ {
-			m.gates[slot], m.epochs[slot] = g.Gate, g.Epoch
+			m.storeGate(uint16(slot), g.Gate, g.Epoch)
 		}
 	}
 	m.status.now.Store(s.now)

@@ -175,7 +175,7 @@ func TestLongTransactionTracksBeforeItCopies(t *testing.T) {
 		r.run(string(line))
 	}
 	r.run("SET k old")
-	lines := append(slices.Repeat([]string{"SINTERCARD 1 {k}s LIMIT 1"}, counts), "GET k")
+	lines := append(slices.Repeat([]string{"SINTERCARD 1 {k}s"}, counts), "GET k")
 	op, w := r.exec(nil, lines...), &resp.Writer{}
 	op.Queue[counts].Reads = func() {
 		if !r.isFree(slotmap.KeySlot([]byte("k"))) {

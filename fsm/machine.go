@@ -74,11 +74,14 @@ type Machine struct {
 	gateMu sync.RWMutex
 	gates  [slotmap.SlotCount]Gate
 	epochs [slotmap.SlotCount]uint64 // of each gate's last change
+	open   int                       // gates that are GateOwned; guarded by applying
 
 	views    sync.Pool   // of *runner
 	running  evaluations // running scripts, which may block other clients
 	prepared preparations
 	memory   memory
+
+	estimates command.Estimates
 
 	status status
 }

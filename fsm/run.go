@@ -65,7 +65,7 @@ func (r *runner) init(m *Machine, applier bool) {
 	r.m, r.applier, r.slot = m, applier, NoSlot
 	r.cell = m.stats.cell()
 	r.ctx = command.Ctx{Keys: m.keys, Rand: &r.rand, Applying: applier, OnEvent: r.ctx.OnEvent,
-		Lookups: &r.lookups.Lookups, Compact: m.compact}
+		Lookups: &r.lookups.Lookups, Compact: m.compact, Estimates: &m.estimates}
 	r.ctx.Call, r.ctx.Permits, r.ctx.Publish = r.call, r.permits, r.publish
 	r.ctx.Micros, r.ctx.HasAllSlots = r.micros, m.servesAll
 	r.onChange, r.onClear = r.changed, m.waiters.cleared
@@ -299,6 +299,9 @@ func (r *runner) place(c *command.Ctx, slot int32, database uint32) {
 
 // runIn runs a command other than a script in a prepared context. slot is the slot of its keys.
 func (r *runner) runIn(c *command.Ctx, s *command.Spec, slot int32) {
+	if c.Applying && flushes(s) {
+		r.lockFlushed(s, c.Database)
+	}
 	switch {
 	case !c.Applying || !logged(s):
 		s.Run(c)

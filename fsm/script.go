@@ -227,7 +227,7 @@ func (r *runner) bind(spec *command.Spec, args [][]byte) (slot int32, text strin
 		return slot, text
 	}
 	switch {
-	case allSlots(spec), slot == ManySlots && spec.ReadsAnySlot(args):
+	case slot == ManySlots && spec.ReadsAnySlot(args):
 		r.lockAll()
 	case slot == ManySlots:
 		for _, at := range r.keys {

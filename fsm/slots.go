@@ -3,6 +3,7 @@ package fsm
 import (
 	"slices"
 
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -15,8 +16,9 @@ import (
 // it.
 //
 // The applier takes the locks of an op's slots in ascending order and gives them back when the op
-// is done; scripts take more as they go. Views of several slots take none: they hold
-// Machine.applying, so that nothing is applied meanwhile.
+// is done; scripts and flushes take more as they go. It needs none to read all keys, since nobody
+// else writes. Views of several slots take none: they hold Machine.applying, so that nothing is
+// applied meanwhile.
 
 // eachKey calls fn for the keys of an op, or of all commands of a transaction.
 func (r *runner) eachKey(op *Op, fn func(q *Op, key []byte)) {
@@ -67,9 +69,7 @@ func (r *runner) gate(slot uint16) (epoch uint64, open bool) {
 }
 
 // servesAll reports whether the gates of all slots are open.
-func (m *Machine) servesAll() bool {
-	return !slices.ContainsFunc(m.gates[:], func(g Gate) bool { return g != GateOwned })
-}
+func (m *Machine) servesAll() bool { return m.open == slotmap.SlotCount }
 
 // readsAnySlot reports whether a command of the op may read keys in slots that it does not name.
 func (op *Op) readsAnySlot() bool {
@@ -96,15 +96,18 @@ func (l *slotLocks) has(slot int32) bool { return l.all || l.set[slot/64]>>(slot
 // lockSlotsOf takes the locks of the slots that an op is known to change.
 func (r *runner) lockSlotsOf(op *Op) {
 	switch {
-	case op.Spec != nil && allSlots(op.Spec) && r.m.keys.Len() == 0 && len(r.m.stages) == 0:
-		// A flush of nothing changes no slot, and to lock them all takes up to a millisecond.
-	case op.touches(allSlots), op.readsAnySlot():
+	case op.readsAnySlot():
 		r.lockAll()
 	case op.Slot == ManySlots:
 		var slots []int32
 		r.eachKey(op, func(_ *Op, key []byte) {
 			slots = append(slots, int32(slotmap.KeySlot(key)))
 		})
+		for i := range op.Queue {
+			if q := &op.Queue[i]; q.Slot >= 0 { // a command without keys may have a slot too
+				slots = append(slots, q.Slot)
+			}
+		}
 		slices.Sort(slots)
 		for _, slot := range slots {
 			r.lock(slot)
@@ -122,6 +125,20 @@ func (r *runner) lock(slot int32) {
 	r.m.keys.Slot(uint16(slot)).Lock()
 	l.held = append(l.held, slot)
 	l.set[slot/64] |= 1 << (slot % 64)
+}
+
+// flushes reports whether a command deletes keys that it does not name.
+func flushes(s *command.Spec) bool { return s.Flags.Has(command.AllSlots | command.Write) }
+
+// lockFlushed takes the locks of the slots in which a flush deletes keys. The others do not change.
+func (r *runner) lockFlushed(s *command.Spec, database uint32) {
+	for _, db := range r.m.keys.DBs() {
+		if db.Number() == database || s.Flags.Has(command.AllDatabases) {
+			for d := range db.Used() {
+				r.lock(int32(d.Slot()))
+			}
+		}
+	}
 }
 
 func (r *runner) lockAll() {

@@ -166,24 +166,24 @@ func callsOf(table *command.Table) (calls []string) {
 	return calls
 }
 
-// To take all locks costs as much as a thousand other writes. Of a crowd's flushes, only those that
-// find keys need them.
-func TestFlushOfNothingTakesNoLocks(t *testing.T) {
+// Commands for all keys lock the slots in which they delete some, and no others.
+func TestFlushLocksSlotsWithKeys(t *testing.T) {
 	r := newRig(t)
-	locksAll := func(op Op) bool {
-		r.m.run.lockSlotsOf(&op)
-		defer r.m.run.unlockSlots()
-		return r.m.run.locks.all
-	}
-	if locksAll(r.op("FLUSHALL")) || locksAll(r.op("FLUSHDB")) {
-		t.Error("all slots are locked, though there is no key")
-	}
-	if !locksAll(r.exec(nil, "SET a 1", "FLUSHALL")) {
-		t.Error("a transaction may make the keys that it flushes")
-	}
-	r.run("SET a 1")
-	if !locksAll(r.op("FLUSHALL")) {
-		t.Error("a key is flushed without its lock")
+	r.run("SET a 1", "SET b 2", "SET c 3", "DEL c")
+	for _, test := range []struct {
+		op    Op
+		locks int
+	}{
+		{r.exec(nil, "SET a 2", "DBSIZE"), 1}, {r.op("FLUSHALL"), 2}, {r.op("FLUSHDB"), 0},
+		{r.exec(nil, "SET a 1", "FLUSHALL"), 1},
+	} {
+		run := &r.m.run
+		run.lockSlotsOf(&test.op)
+		run.attempt(&test.op, r.m.muted)
+		if len(run.locks.held) != test.locks {
+			t.Errorf("%s locks %d slots", test.op.Spec.Name, len(run.locks.held))
+		}
+		run.unlockSlots()
 	}
 }
 

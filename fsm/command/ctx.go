@@ -4,6 +4,7 @@ import (
 	"math"
 	"sync/atomic"
 
+	"github.com/redoubtdb/redoubt/fsm/command/hll"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -31,6 +32,8 @@ type Ctx struct {
 	// Compact returns the limits of Redis' compact encodings, which only OBJECT ENCODING and the
 	// like look at: members may have different ones. nil: the defaults.
 	Compact func() keyspace.CompactLimits
+	// Estimates, if set, saves PFCOUNT work. Contexts may share it.
+	Estimates *Estimates
 
 	Now        int64 // ms since 1970: the entry's time when applying, the trusted time in a view
 	MachineNow int64 // ms: the time up to which expiry has been agreed on
@@ -128,6 +131,9 @@ type Ctx struct {
 
 	request Args // of the command at hand: see Parsed
 }
+
+// Estimates is what PFCOUNT remembers. The zero value is empty.
+type Estimates = hll.Estimates
 
 // EncodingOf returns the encoding that Redis would have chosen for v.
 func (c *Ctx) EncodingOf(v keyspace.Value) string {

@@ -17,6 +17,7 @@ import (
 //
 // Redis keeps the last estimate in the string too: its PFCOUNT, though a read, writes there. Here
 // reads change nothing. An estimate that came with a string from Redis is used as long as it holds.
+// Other estimates are remembered outside of the replicated state (hll.Estimates).
 
 func hyperloglogSpecs() []*Spec {
 	return fromLevel(slotmap.LevelSecond, inGroup("hyperloglog", []*Spec{
@@ -90,7 +91,7 @@ func putSketch(c *Ctx, key []byte, k hll.Sketch) {
 }
 
 // overwrite gives a string other bytes of the same length, and writes only parts that differ. What
-// is replaced is kept until a transaction ends: a whole dense sketch would be 12 KB for each PFADD.
+// is replaced is kept until a transaction ends: a whole dense sketch would be 12 KB for each merge.
 func overwrite(s *keyspace.String, b []byte) {
 	const partBytes = 64
 	for at := 0; at < len(b); at += partBytes {
@@ -110,6 +111,9 @@ func runPfadd(c *Ctx) {
 	changed := k == nil
 	if changed {
 		k = hll.New()
+	} else if k.Dense() {
+		c.W.Int(bitOf(addToDense(c, key, k)))
+		return
 	}
 	known := knownRegisters(k, len(c.Args))
 	for _, element := range c.Args[2:] {
@@ -137,6 +141,30 @@ func runPfadd(c *Ctx) {
 		putSketch(c, key, k)
 	}
 	c.W.Int(bitOf(changed))
+}
+
+// addToDense is PFADD for the dense sketch at a key, and reports whether that has changed. It edits
+// the string in place, since a dense sketch keeps its length and cannot be damaged.
+func addToDense(c *Ctx, key []byte, k hll.Sketch) (changed bool) {
+	var s *keyspace.String
+	for _, element := range c.Args[2:] {
+		register, n := hll.Observe(element)
+		if old, _ := k.Register(register); old >= n {
+			continue
+		}
+		if s == nil {
+			s, _ = editString(c, key)
+		}
+		at, b := k.DensePatch(register, n)
+		s.SetRange(at, b[:])
+		k = s.Bytes()
+	}
+	if s != nil {
+		at, b := k.StalePatch()
+		s.SetRange(at, b[:])
+		c.Touched(key, EventPFAdd)
+	}
+	return s != nil
 }
 
 // knownRegisters returns the registers of a sparse sketch, if that costs less than to walk over it
@@ -180,16 +208,11 @@ func runPfcount(c *Ctx, keys [][]byte) {
 	if !ok {
 		return
 	}
-	n, known := k.KnownEstimate()
-	if !known {
-		all := new(hll.Registers)
-		if !k.MergeInto(all) {
-			c.W.Error(errDamagedSketch)
-			return
-		}
-		n = all.Estimate()
+	if n, ok := c.Estimates.Of(keys[0], k); ok {
+		c.W.Int(n)
+	} else {
+		c.W.Error(errDamagedSketch)
 	}
-	c.W.Int(n)
 }
 
 // mergeSketches raises all to the registers of several HyperLogLogs, and reports whether one of

@@ -362,9 +362,6 @@ func runLpos(c *Ctx, o posOptions) {
 	}
 	var found []int
 	if l != nil {
-		if c.needsCopy(l.Len() / comparedSteps) {
-			return
-		}
 		found = o.search(c, l, c.Args[2])
 	}
 	switch {
@@ -431,7 +428,9 @@ func (o *posOptions) search(c *Ctx, l *keyspace.List, want []byte) (found []int)
 				found = append(found, i)
 			}
 		}
-		seen++
+		if seen++; c.needsCopy(int(seen) / comparedSteps) {
+			return false
+		}
 		return (o.count == 0 || int64(len(found)) < o.count) && (o.maxLen == 0 || seen < o.maxLen)
 	}
 	if o.backward {

@@ -495,13 +495,41 @@ func parseIntercard(a *Args) (o intercard) {
 
 func runSintercard(c *Ctx, o intercard) {
 	sets, ok := getSets(c, o.keys)
-	if !ok || c.tooLongToCombine(stepsOver(overSmallest, sets, sizeOfSet)) {
+	if !ok {
 		return
 	}
-	n := int64(0)
-	eachCommon(sets, func([]byte) bool {
+	sources := make([]zsource, len(sets))
+	for i := range sets {
+		sources[i].plain = sets[i]
+	}
+	countCommon(c, sources, o.limit)
+}
+
+// countCommon replies with how many members all sets have, up to a limit unless that is 0. A read
+// with a limit may end early, so it is as long as the part of the smallest set that it walks over.
+func countCommon(c *Ctx, sets []zsource, limit int64) {
+	steps := stepsOver(overSmallest, sets, zsource.size)
+	bySize(sets)
+	members, each := sets[0].len(), sets[0].each
+	endsEarly := limit > 0 && limit < int64(members)
+	if (c.Applying || !endsEarly) && c.tooLongToCombine(steps) {
+		return
+	}
+	if endsEarly {
+		each = sets[0].eachScattered
+	}
+	n, seen, stepsEach := int64(0), 0, steps/max(members, 1)
+	each(func(member []byte, _ float64) bool {
+		if seen++; endsEarly && c.TooLong(seen*stepsEach) {
+			return false
+		}
+		for i := range sets[1:] {
+			if _, there := sets[1+i].score(member); !there {
+				return true
+			}
+		}
 		n++
-		return n != o.limit
+		return n != limit
 	})
 	c.W.Int(n)
 }

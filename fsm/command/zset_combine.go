@@ -227,6 +227,31 @@ func (s *zsource) each(fn func(member []byte, score float64) bool) {
 	}
 }
 
+// eachScattered is each for a search that may end early. A set keeps its members in the order in
+// which they came, so those that are looked for may all stand at its end. A walk in long strides
+// meets them as soon as one in the order of a hash table does.
+func (s *zsource) eachScattered(fn func(member []byte, score float64) bool) {
+	n := membersOf(s.plain)
+	if n <= QuickRead {
+		s.each(fn)
+		return
+	}
+	stride := int(int64(n) * 618_034 / 1_000_000) // the golden ratio spreads the positions most evenly
+	for gcd(n, stride) != 1 {                     // or the walk would miss some
+		stride++
+	}
+	for i, at := 0, 0; i < n && fn(s.plain.At(at), 1); i++ {
+		at = (at + stride) % n
+	}
+}
+
+func gcd(a, b int) int {
+	for b != 0 {
+		a, b = b, a%b
+	}
+	return a
+}
+
 // bySize sorts the smallest first. Sums depend on the order: rounding, and infinities.
 func bySize(sources []zsource) {
 	slices.SortStableFunc(sources, func(a, b zsource) int { return cmp.Compare(a.len(), b.len()) })
@@ -273,7 +298,7 @@ func zintersect(o *combineOptions, sources []zsource) (all []zmember) {
 			score = o.by.combine(score, s.weigh(other))
 		}
 		all = append(all, zmember{member, score})
-		return o.limit == 0 || int64(len(all)) < o.limit
+		return true
 	})
 	return all
 }
@@ -290,9 +315,8 @@ func zsubtract(_ *combineOptions, sources []zsource) (all []zmember) {
 }
 
 func runZintercard(c *Ctx, o combineOptions) {
-	sources, ok := o.sources(c)
-	if ok && !c.tooLongToCombine(stepsOver(overSmallest, sources, zsource.size)) {
-		c.W.Int(int64(len(zintersect(&o, sources))))
+	if sources, ok := o.sources(c); ok {
+		countCommon(c, sources, o.limit)
 	}
 }
 

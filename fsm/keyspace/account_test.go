@@ -14,7 +14,7 @@ func (w *world) checkBytes(t *rapid.T) {
 	want := int64(BaseBytes)
 	scratch := Dict{db: &DB{}}
 	for _, db := range w.db.dbs {
-		for slot := db.nextUsed(0); slot >= 0; slot = db.nextUsed(slot + 1) {
+		for slot := db.used.next(0); slot >= 0; slot = db.used.next(slot + 1) {
 			d := db.dict(slot)
 			if d.usage == nil || len(d.usage.marks) != d.Len() {
 				t.Fatalf("slot %d has %d keys, and marks of use %v", slot, d.Len(), d.usage)

@@ -35,7 +35,7 @@ type FrozenDict struct {
 	dense dense.Array[record]
 }
 
-// Freeze takes the present state in a time that depends on the number of dictionaries, not of keys.
+// Freeze takes the present state in a time that depends on the number of dictionaries with keys.
 // The caller holds all locks.
 func (all *Keyspace) Freeze() *Frozen {
 	all.epoch++
@@ -50,10 +50,8 @@ func (all *Keyspace) Freeze() *Frozen {
 func (db *DB) freeze() FrozenDB {
 	f := FrozenDB{Number: db.number, Keys: db.keys, Expires: db.expires, Timed: db.timed}
 	f.Dicts = make([]FrozenDict, 0, min(db.keys, len(db.dicts)))
-	for _, d := range db.dicts {
-		if d.dense.Len() > 0 {
-			f.Dicts = append(f.Dicts, FrozenDict{d.slot, d.dense})
-		}
+	for d := range db.Used() {
+		f.Dicts = append(f.Dicts, FrozenDict{d.slot, d.dense})
 	}
 	return f
 }
@@ -155,11 +153,11 @@ func (d *FrozenDict) Each(fn func(key []byte, v Value, expire int64, rev uint64)
 // CopyDict makes the empty dictionary to, of another keyspace, a copy of from in which keys can be
 // looked up until Release. It must not be written to. The caller has held all locks since Freeze.
 func (*Frozen) CopyDict(to, from *Dict) DictVersion {
-	if from.Len() == 0 { // Clear skips an empty database, which would keep sharing the memory
+	if from.Len() == 0 { // Clear skips an empty dictionary, which would keep sharing the memory
 		return from.Version()
 	}
 	to.dense, to.index = from.dense, from.index.Clone()
-	to.db.grew(to.slot, to.Len())
+	to.db.grew(to.slot, to.Len(), to.Len())
 	return from.Version()
 }
 

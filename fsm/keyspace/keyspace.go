@@ -132,6 +132,7 @@ type DB struct {
 	timed   int         // hashes of which fields expire
 	bytes   int64       // about what the keys take; see account.go
 	counts  [blocks]int // keys in each block of slots
+	used    slotSet     // the slots that have keys
 	dicts   []*Dict     // by slot; many may be empty
 	staged  bool        // it belongs to a Staged
 }
@@ -152,13 +153,12 @@ func (db *DB) Len() int {
 // Expires returns the number of keys that have an expiry.
 func (db *DB) Expires() int { return db.expires }
 
-// grew counts a key added to or removed from a slot.
-func (db *DB) grew(slot uint16, by int) {
+// grew counts keys added to or removed from a slot, which then has left of them.
+func (db *DB) grew(slot uint16, by, left int) {
 	db.keys += by
 	db.counts[slot>>blockBits] += by
+	db.used.set(slot, left > 0)
 }
-
-func (db *DB) dict(slot int) *Dict { return db.all.slots[slot].In(db.number) }
 
 // Clear deletes all keys. Revisions go on counting.
 func (db *DB) Clear() {
@@ -167,13 +167,13 @@ func (db *DB) Clear() {
 	}
 	db.all.undo.noteClear(db)
 	db.all.tellCleared(anySlot)
-	for _, d := range db.dicts {
+	for d := range db.Used() {
 		d.dense = dense.New[record](db.all.epoch)
 		d.index.Drop()
 		d.expiry, d.usage, d.units = nil, nil, 0
 	}
 	db.counts, db.keys, db.expires, db.timed, db.bytes = [blocks]int{}, 0, 0, 0, 0
-	db.times = timeSum{}
+	db.times, db.used = timeSum{}, slotSet{}
 	db.all.expiring.clean()
 }
 
@@ -185,11 +185,7 @@ func (db *DB) KeyAt(rank int) (key []byte, v Value, expire int64) {
 
 // Each calls fn for every key in order of rank until it returns false.
 func (db *DB) Each(fn func(key []byte, v Value, expire int64) bool) {
-	if db.Len() == 0 {
-		return
-	}
-	for slot := db.nextUsed(0); slot >= 0; slot = db.nextUsed(slot + 1) {
-		d := db.dict(slot)
+	for d := range db.Used() {
 		for pos := range d.Len() {
 			if !fn(d.KeyAt(pos)) {
 				return
@@ -205,10 +201,10 @@ func (db *DB) dictOf(rank int) (d *Dict, pos int) {
 		rank -= db.counts[block]
 		block++
 	}
-	slot := block << blockBits
+	slot := db.used.next(block << blockBits)
 	for rank >= db.dict(slot).Len() {
 		rank -= db.dict(slot).Len()
-		slot++
+		slot = db.used.next(slot + 1)
 	}
 	return db.dict(slot), rank
 }
@@ -225,7 +221,7 @@ func (db *DB) Scan(
 	slot, pos := int(cursor%slotmap.SlotCount), cursor/slotmap.SlotCount
 	for {
 		if pos == 0 || db.dict(slot).Len() == 0 {
-			slot = db.nextUsed(slot)
+			slot = db.used.next(slot)
 			if slot < 0 {
 				return 0
 			}
@@ -241,21 +237,6 @@ func (db *DB) Scan(
 			slot++
 		}
 	}
-}
-
-// nextUsed returns the first slot from the given one that has keys, or -1.
-func (db *DB) nextUsed(slot int) int {
-	for slot < slotmap.SlotCount {
-		switch {
-		case db.counts[slot>>blockBits] == 0:
-			slot = (slot>>blockBits + 1) << blockBits
-		case db.dict(slot).Len() > 0:
-			return slot
-		default:
-			slot++
-		}
-	}
-	return -1
 }
 
 // scanDown visits up to count positions below cursor (0: below n) and returns the next cursor.

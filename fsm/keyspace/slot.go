@@ -367,7 +367,7 @@ func (d *Dict) insert(r record) {
 		d.writable(d.dense.Len() - 1)
 	}
 	d.dense.Push(r)
-	d.db.grew(d.slot, 1)
+	d.db.grew(d.slot, 1, d.Len())
 	d.recount(&r, 0)
 	d.addUsage()
 	d.index.Enter(d.dense.Len(), scanLimit, d.nameAt)
@@ -391,7 +391,7 @@ func (d *Dict) remove(pos int) {
 	}
 	d.writable(last)
 	d.dense.Pop()
-	d.db.grew(d.slot, -1)
+	d.db.grew(d.slot, -1, d.Len())
 	d.index.Settle(h, d.dense.Len(), scanLimit, d.nameAt)
 	d.all.undo.noteDict(d, changeRemoved, pos, old)
 }

@@ -97,7 +97,7 @@ func (s *Staged) Attach(slot uint16) {
 		}
 		d := db.dicts[i]
 		db.dicts = slices.Delete(db.dicts, i, i+1)
-		db.grew(slot, -d.Len())
+		db.grew(slot, -d.Len(), 0)
 		db.bytes -= d.bytes()
 		s.all.slots[slot].Make(db.number).adopt(d)
 	}
@@ -106,7 +106,7 @@ func (s *Staged) Attach(slot uint16) {
 // adopt moves the keys of from into d, which must be empty.
 func (d *Dict) adopt(from *Dict) {
 	d.dense, d.index, d.expiry = from.dense, from.index, from.expiry
-	d.db.grew(d.slot, d.Len())
+	d.db.grew(d.slot, d.Len(), d.Len())
 	d.grow(from.bytes())
 	d.startUsage()
 	if d.expiry != nil && d.expiry.tree.Len() > 0 {
@@ -127,7 +127,7 @@ func (d *Dict) Abandon() {
 		return
 	}
 	d.all.tellCleared(int(d.slot))
-	d.db.grew(d.slot, -d.Len())
+	d.db.grew(d.slot, -d.Len(), 0)
 	d.grow(-d.bytes())
 	d.usage = nil
 	d.dense = dense.New[record](d.all.epoch)

@@ -87,8 +87,11 @@ type valueChange struct {
 // cleared is what DB.Clear took away.
 type cleared struct {
 	db    *DB
-	was   DB // its counts
 	dicts []clearedDict
+
+	expires, timed int // as in DB
+	times          timeSum
+	bytes          int64
 }
 
 type clearedDict struct {
@@ -204,12 +207,13 @@ func (d *Dict) reinsert(pos int, r record) {
 
 // restore gives a database all its keys back.
 func (c *cleared) restore() {
-	c.db.keys, c.db.expires, c.db.timed = c.was.keys, c.was.expires, c.was.timed
-	c.db.counts, c.db.bytes, c.db.times = c.was.counts, c.was.bytes, c.was.times
+	c.db.expires, c.db.timed = c.expires, c.timed
+	c.db.bytes, c.db.times = c.bytes, c.times
 	for i := range c.dicts {
 		d, was := c.dicts[i].dict, &c.dicts[i].was
 		d.dense, d.index, d.expiry = was.dense, was.index, was.expiry
 		d.usage, d.units = was.usage, was.units
+		c.db.grew(d.slot, d.Len(), d.Len())
 		if d.expiry != nil && d.expiry.tree.Len() > 0 {
 			d.expiry.place = -1
 			d.all.expiring.move(d)
@@ -240,12 +244,10 @@ func (u *undoLog) noteClear(db *DB) {
 	if !u.on {
 		return
 	}
-	c := &cleared{db: db, was: *db}
+	c := &cleared{db: db, expires: db.expires, timed: db.timed, times: db.times, bytes: db.bytes}
 	c.dicts = make([]clearedDict, 0, min(db.keys, len(db.dicts)))
-	for _, d := range db.dicts {
-		if d.Len() > 0 {
-			c.dicts = append(c.dicts, clearedDict{d, *d})
-		}
+	for d := range db.Used() {
+		c.dicts = append(c.dicts, clearedDict{d, *d})
 	}
 	u.dicts = append(u.dicts, dictChange{kind: changeCleared, pos: uint32(len(u.rare.cleared))})
 	u.rare.cleared, u.rare.used = append(u.rare.cleared, c), true

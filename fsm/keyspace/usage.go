@@ -221,9 +221,9 @@ func (all *Keyspace) Sample(
 		if n -= d.sample(n, expiring, random, visit); n <= 0 {
 			return
 		}
-		next := d.db.nextUsed(int(d.slot) + 1)
+		next := d.db.used.next(int(d.slot) + 1)
 		if next < 0 {
-			next = d.db.nextUsed(0)
+			next = d.db.used.next(0)
 		}
 		d = d.db.dict(next)
 	}

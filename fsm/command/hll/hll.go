@@ -19,7 +19,6 @@ package hll
 import (
 	"encoding/binary"
 	"fmt"
-	"math"
 	"math/bits"
 	"slices"
 	"strings"
@@ -68,17 +67,16 @@ func (k Sketch) WellFormed() bool {
 // Dense reports whether the sketch has the dense encoding.
 func (k Sketch) Dense() bool { return k[encodingAt] == encodingDense }
 
-// KnownEstimate returns the cached estimate, 0 for a nil sketch. ok is false if the cache is stale.
-func (k Sketch) KnownEstimate() (n int64, ok bool) {
-	if k == nil {
-		return 0, true
-	}
-	n = int64(binary.LittleEndian.Uint64(k[estimateAt:]))
-	return n, n >= 0
+// ForgetEstimate notes in the sketch that its estimate does not hold any more.
+func (k Sketch) ForgetEstimate() {
+	at, b := k.StalePatch()
+	k[at] = b[0]
 }
 
-// ForgetEstimate notes in the sketch that its estimate does not hold any more.
-func (k Sketch) ForgetEstimate() { k[sketchHeader-1] |= estimateStale }
+// StalePatch returns the byte that ForgetEstimate writes, and its offset.
+func (k Sketch) StalePatch() (at int, b [1]byte) {
+	return sketchHeader - 1, [1]byte{k[sketchHeader-1] | estimateStale}
+}
 
 // Observe returns the register that an element belongs to, and the value to raise it to.
 func Observe(element []byte) (register int, n byte) {
@@ -147,12 +145,18 @@ func (k Sketch) denseRegister(i int) byte {
 }
 
 func (k Sketch) setDenseRegister(i int, n byte) {
+	at, b := k.DensePatch(i, n)
+	k[at], k[at+1] = b[0], b[1]
+}
+
+// DensePatch returns the bytes to write at an offset of a dense sketch, to set a register.
+func (k Sketch) DensePatch(i int, n byte) (at int, b [2]byte) {
 	const mask = 1<<registerBits - 1
-	at, shift := sketchHeader+i*registerBits/8, i*registerBits%8
-	k[at] = k[at]&^(mask<<shift) | n<<shift
-	if shift+registerBits > 8 {
-		k[at+1] = k[at+1]&^(mask>>(8-shift)) | n>>(8-shift)
-	}
+	at = min(sketchHeader+i*registerBits/8, denseBytes-len(b))
+	shift := (sketchHeader-at)*8 + i*registerBits
+	two := binary.LittleEndian.Uint16(k[at:])&^(mask<<shift) | uint16(n)<<shift
+	binary.LittleEndian.PutUint16(b[:], two)
+	return at, b
 }
 
 // run is a run of equal registers in a sparse sketch.
@@ -310,56 +314,23 @@ func (k Sketch) MergeInto(all *Registers) bool {
 			}
 		})
 	}
-	for i, b := 0, k[sketchHeader:]; len(b) >= 3; i, b = i+4, b[3:] {
-		four := uint32(b[0]) | uint32(b[1])<<8 | uint32(b[2])<<16
-		for j := range 4 {
-			all[i+j] = max(all[i+j], byte(four>>(j*registerBits))&(1<<registerBits-1))
-		}
-	}
+	k.mergeDense(all)
 	return true
 }
 
-// Estimate returns how many different elements there were, by Otmar Ertl's formula ("New
-// cardinality estimation algorithms for HyperLogLog sketches", 2017). Products are rounded before
-// they are added to something, on every processor.
-func (all *Registers) Estimate() int64 {
-	const m = float64(registerCount)
-	var count [1 << registerBits]int
-	for _, n := range all {
-		count[n]++
+// mergeDense is MergeInto for a dense sketch. It takes eight registers at a time, a byte each.
+func (k Sketch) mergeDense(all *Registers) {
+	const packed, high = 8 * registerBits / 8, 0x8080808080808080
+	from := (*[denseBytes]byte)(k)
+	for i := range registerCount / 8 {
+		// The eight bytes that end with these registers: the header precedes the first ones.
+		a := binary.LittleEndian.Uint64(from[sketchHeader+(i+1)*packed-8:]) >> 16
+		a = a&0xffffff | a>>24<<32
+		a = a&0x00000fff00000fff | a&0x00fff00000fff000<<4
+		a = a&0x003f003f003f003f | a&0x0fc00fc00fc00fc0<<2
+		b := binary.LittleEndian.Uint64(all[8*i:])
+		larger := ((a | high) - b) & high // the high bit of each byte in which a >= b
+		larger -= larger >> 7             // its other bits instead
+		binary.LittleEndian.PutUint64(all[8*i:], a&larger|b&^larger)
 	}
-	z := float64(m * tau((m-float64(count[hashBits+1]))/m))
-	for n := hashBits; n >= 1; n-- {
-		z = (z + float64(count[n])) / 2
-	}
-	z += float64(m * sigma(float64(count[0])/m))
-	return int64(math.Round(m * m / (2 * math.Ln2) / z))
-}
-
-// sigma is x + x^2 + 2*x^4 + 4*x^8 + …
-func sigma(x float64) float64 {
-	if x == 1 {
-		return math.Inf(1)
-	}
-	sum := x
-	for factor, before := 1.0, -1.0; sum != before; factor *= 2 {
-		x *= x
-		before = sum
-		sum += float64(x * factor)
-	}
-	return sum
-}
-
-// tau is a third of 1 - x - (1-x^(1/2))^2 / 2 - (1-x^(1/4))^2 / 4 - …
-func tau(x float64) float64 {
-	if x == 0 || x == 1 {
-		return 0
-	}
-	rest := 1 - x
-	for factor, before := 0.5, -1.0; rest != before; factor /= 2 {
-		x = math.Sqrt(x)
-		before = rest
-		rest -= float64((1 - x) * (1 - x) * factor)
-	}
-	return rest / 3
 }
