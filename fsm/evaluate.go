@@ -307,7 +307,7 @@ func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) bool {
 		r.ctx.Full = true
 		if op.touches(needsMemory) {
 			op.SetPlace(NoPlace)
-			w.Error(resp.ErrOOM)
+			w.Error(m.OOMError())
 			return true
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -30,6 +31,9 @@ import (
 //     entry. So the leader writes into the entry how many bytes its commands may create (AddRoom).
 //     All members count these bytes alike. When they are used up, the entry's remaining commands
 //     are refused if they need memory.
+//
+// A limit on the process's memory takes part through the rules alone (config.MemoryLimit): it may
+// lower Max, and makes the machine Full while the process is Short.
 //
 // As in Redis, victims are found by sampling: a few random keys join a pool of candidates left from
 // earlier samples, and the one that the policy values least is evicted.
@@ -60,7 +64,13 @@ type MemoryRules struct {
 	Samples int // keys compared to find one victim
 
 	LogFactor, Decay int // how frequencies are counted; see keyspace.Usage
+
+	ByLimit bool // Max follows from the process's limit, and is not maxmemory
+	Keeps   bool // no key is evicted, whatever the policy: there is no maxmemory
+	Short   bool // the process is near its limit, so the keys may not grow
 }
+
+func (r *MemoryRules) evicts() bool { return r.Policy.By != NoEviction && !r.Keeps }
 
 // usage returns how the use of keys must be tracked, or nil if the policy needs no tracking.
 func (r *MemoryRules) usage() *keyspace.Usage {
@@ -130,14 +140,28 @@ func (m *Machine) keyBytes() int64 {
 	return n
 }
 
-// Full reports whether the keys take more than they may, and nothing can be evicted.
+// Full reports whether commands that need memory have to be refused.
 func (m *Machine) Full() bool {
 	r := m.memory.current()
-	if r == nil || r.Max == 0 || m.Bytes() <= r.Max {
+	return r != nil && (r.Short || m.exceeds(r))
+}
+
+// OOMError returns the error for a command that is refused because the machine is Full. It differs
+// between members, so applying an entry must not use it.
+func (m *Machine) OOMError() string {
+	if r := m.memory.current(); r != nil && (r.ByLimit || r.Short) {
+		return resp.ErrOOMLimit
+	}
+	return resp.ErrOOM
+}
+
+// exceeds reports whether the keys take more than they may, and nothing can be evicted.
+func (m *Machine) exceeds(r *MemoryRules) bool {
+	if r.Max == 0 || m.Bytes() <= r.Max {
 		return false
 	}
 	switch {
-	case r.Policy.By == NoEviction:
+	case !r.evicts():
 		return true
 	case r.Policy.Expiring:
 		return m.Expires() == 0
@@ -149,10 +173,10 @@ func (m *Machine) Full() bool {
 // keys can be evicted and so many bytes fit without them.
 func (m *Machine) HasRoom(bytes int64) bool {
 	r := m.memory.current()
-	if r == nil || r.Max == 0 || m.Bytes()+bytes <= r.Max {
+	if r == nil || r.Max == 0 {
 		return true
 	}
-	return r.Policy.By != NoEviction && !m.Full() && StartupBytes+bytes <= r.Max
+	return !m.Full() && (m.Bytes()+bytes <= r.Max || r.evicts() && StartupBytes+bytes <= r.Max)
 }
 
 func (m *memory) current() *MemoryRules {
@@ -195,7 +219,7 @@ func (m *Machine) ChooseVictims(
 	excess int64, limit int, now int64, random func(n int) int,
 ) (all []Victim) {
 	r := m.memory.current()
-	if r == nil || r.Policy.By == NoEviction || excess <= 0 || !m.applying.TryRLock() {
+	if r == nil || !r.evicts() || excess <= 0 || !m.applying.TryRLock() {
 		return nil
 	}
 	defer m.applying.RUnlock()
@@ -315,10 +339,10 @@ func (m *Machine) Room() (bytes int64, limited bool) {
 	if r == nil || r.Max == 0 {
 		return math.MaxInt64, false
 	}
-	if r.Policy.Expiring && m.Full() {
+	if r.evicts() && r.Policy.Expiring && m.exceeds(r) {
 		return -1, true // they were admitted while the last keys with a TTL were being evicted
 	}
-	if bytes = r.Max; r.Policy.By == NoEviction {
+	if bytes = r.Max; !r.evicts() {
 		bytes -= m.Bytes()
 	}
 	return max(bytes, leastRoom), true

@@ -96,7 +96,8 @@ func (r *runner) call(args [][]byte, w *resp.Writer) {
 	switch {
 	case text != "" || !r.ctx.Applying || !mutates(spec):
 	case r.denied(spec):
-		text, r.abortedBy = resp.ErrOOM, resp.ErrOOM
+		text = r.m.OOMError()
+		r.abortedBy = text
 	case !r.fits(args):
 		text = r.recording.problem
 	}

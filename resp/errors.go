@@ -68,6 +68,8 @@ const (
 	ErrNoPermChannel = "NOPERM this user has no permissions to access one of the channels " +
 		"used as arguments"
 	ErrOOM      = "OOM command not allowed when used memory > 'maxmemory'."
+	ErrOOMLimit = "OOM command not allowed when used memory is near the memory limit of the " +
+		"process (its container's, or GOMEMLIMIT)."
 	ErrDiskFull = "MISCONF Errors writing to the log: No space left on device. " +
 		"Commands that may modify the data set are disabled until there is space again."
 	ErrReadOnlyReplica = "READONLY You can't write against a read only replica."

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/resp"
 )
 
 // What a leader does about maxmemory; fsm/evict.go tells the whole story.
@@ -129,3 +130,11 @@ func (g *Group) MemoryChanged() {
 
 // Full reports whether commands that need memory have to be refused.
 func (g *Group) Full() bool { return g.member != nil && g.Machine().Full() }
+
+// OOMError returns the error for those commands.
+func (g *Group) OOMError() string {
+	if g.member == nil {
+		return resp.ErrOOM
+	}
+	return g.Machine().OOMError()
+}

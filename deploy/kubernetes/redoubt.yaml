@@ -73,9 +73,9 @@ spec:
             # By these names the pods find each other when all come back under new addresses.
             - --cluster-announce-hostname
             - $(POD_NAME).redoubt-nodes.$(POD_NAMESPACE).svc
-            # Half of the limit below.
+            # A node takes up to 1.5 times this and 100 MB: see the limit below.
             - --maxmemory
-            - 1gb
+            - 1250mb
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -157,6 +157,15 @@ groups:
           description: Writes will be refused. Raise maxmemory, or add a master.
           runbook_url: https://github.com/redoubtdb/redoubt/blob/main/docs/monitoring.md#alerts
 
+      - alert: RedoubtMemoryLimit
+        expr: redoubt_finding{code="memory-limit"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is near the memory limit of its process"
+          description: Writes are refused there, or keys evicted. Raise the limit, or add a master.
+          runbook_url: https://github.com/redoubtdb/redoubt/blob/main/docs/runbook.md#a-memory-limit
+
       - alert: RedoubtTooManyClients
         expr: redoubt_clients / redoubt_clients_max > 0.9
         for: 5m

@@ -301,6 +301,8 @@ tests:
         values: 950x40
       - series: 'redoubt_memory_max_bytes{job="redoubt",instance="a",policy="noeviction"}'
         values: 1000x40
+      - series: 'redoubt_finding{job="redoubt",instance="b",code="memory-limit"}'
+        values: 1x40
       - series: 'redoubt_clients{job="redoubt",instance="a"}'
         values: 95x40
       - series: 'redoubt_clients_max{job="redoubt",instance="a"}'
@@ -310,6 +312,7 @@ tests:
         eval_time: 6m
         exp_samples:
           - {labels: '{alertname="RedoubtMemoryFull"}', value: 1}
+          - {labels: '{alertname="RedoubtMemoryLimit"}', value: 1}
           - {labels: '{alertname="RedoubtTooManyClients"}', value: 1}
 
   - name: certificates and clocks

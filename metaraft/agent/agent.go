@@ -145,6 +145,7 @@ func New(
 		retryAt: make(retryTimes), sealed: make(map[slotmap.GroupID]sealedGroup),
 	}
 	ag.rules.Store(memoryRules(&p.Config.Load().Memory))
+	p.Config.Subscribe(ag.useMemory) // now: memory may get short while the keys are loaded
 	return ag
 }
 

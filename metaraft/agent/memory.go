@@ -1,19 +1,23 @@
 package agent
 
 import (
-	"math"
 	"strings"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
 
-// useMemory lets the directives about memory take effect on the members that run here.
-func (ag *Agent) useMemory(m *config.Memory) {
+// useMemory lets changed settings about memory take effect on the members that run here.
+func (ag *Agent) useMemory(before, now *config.Config) {
+	m := &now.Memory
+	if *m == before.Memory {
+		return
+	}
 	ag.rules.Store(memoryRules(m))
-	if now := ag.Own.Machine(); now != nil && m.Max > 0 && now.Bytes() > ag.rules.Load().Max {
+	own, isNew := ag.Own.Machine(), m.Max != before.Memory.Max
+	if own != nil && isNew && m.Max > 0 && uint64(own.Bytes()) > m.Max {
 		ag.Log.Warn("the keys take more than maxmemory: some are evicted, or writes refused",
-			"bytes", now.Bytes(), "maxmemory", m.Max, "policy", m.Policy)
+			"bytes", own.Bytes(), "maxmemory", m.Max, "policy", m.Policy)
 	}
 	ag.Background(func() {
 		for _, g := range ag.Running(nil) {
@@ -22,12 +26,13 @@ func (ag *Agent) useMemory(m *config.Memory) {
 	})
 }
 
-// memoryRules turns the directives about memory into what the state machine takes.
+// memoryRules turns the settings about memory into what the state machine takes.
 func memoryRules(m *config.Memory) *fsm.MemoryRules {
 	r := &fsm.MemoryRules{
-		Max: int64(min(m.Max, math.MaxInt64)), Samples: m.Samples,
-		LogFactor: m.LFULogFactor, Decay: m.LFUDecayTime,
+		Samples: m.Samples, LogFactor: m.LFULogFactor, Decay: m.LFUDecayTime,
+		Keeps: m.Max == 0, Short: m.Limit.Short,
 	}
+	r.Max, r.ByLimit = m.KeysMax()
 	which, by, _ := strings.Cut(m.Policy, "-")
 	r.Policy.Expiring = which == "volatile"
 	switch by {

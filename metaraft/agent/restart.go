@@ -122,9 +122,6 @@ func (ag *Agent) ConfigChanged(before, now *config.Config) {
 			ag.restartMembers()
 		})
 	}
-	if before.Memory != now.Memory {
-		ag.useMemory(&now.Memory)
-	}
 }
 
 // If a directive is changed on all nodes at once, the nodes restart their members one after

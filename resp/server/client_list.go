@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"net"
 	"slices"
 	"strings"
@@ -573,23 +572,8 @@ func (s *Server) withdrawAll(ctx context.Context, all withdrawals) {
 	}
 }
 
-const (
-	maxClientMemoryBytes = 4 << 30   // where the configuration sets no limit
-	minClientMemoryBytes = 128 << 10 // a lower limit is raised to this value, as in Redis
-)
-
 // clientMemoryLimit is what all clients together may hold.
-func (s *Server) clientMemoryLimit() int64 {
-	m := &s.cfg.Load().Memory
-	limit := m.ClientsMax
-	if m.ClientsPerc > 0 {
-		limit = m.Max / 100 * uint64(m.ClientsPerc)
-	}
-	if limit == 0 {
-		return maxClientMemoryBytes
-	}
-	return int64(min(max(limit, minClientMemoryBytes), math.MaxInt64))
-}
+func (s *Server) clientMemoryLimit() int64 { return s.cfg.Load().Memory.ClientsLimit() }
 
 // addMemory adds n bytes, possibly negative, to the client's memory, and evicts clients if needed.
 func (c *Conn) addMemory(n int64) {

@@ -384,8 +384,8 @@ func passMemory(c *Conn, q *call) string {
 	if !needs {
 		return ""
 	}
-	if c.srv.shard.Full() && (q.write || c.srv.shard.Leading()) {
-		return resp.ErrOOM
+	if text := c.srv.shard.OOM(); text != "" && (q.write || c.srv.shard.Leading()) {
+		return text
 	}
 	return ""
 }

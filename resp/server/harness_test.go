@@ -381,7 +381,12 @@ func (s *machineShard) setLeader(id slotmap.NodeID) {
 	s.follower.Store(id != nodeSelf)
 }
 
-func (s *machineShard) Full() bool { return s.full.Load() }
+func (s *machineShard) OOM() string {
+	if s.full.Load() {
+		return resp.ErrOOM
+	}
+	return ""
+}
 func (s *machineShard) Empty(n uint16) bool {
 	s.lookedAt.Add(1)
 	return s.machine.SlotLen(n) == 0

@@ -52,6 +52,7 @@ func TestInfoHasWhatToolsRead(t *testing.T) {
 		"connected_slaves": "0", "cluster_enabled": "1",
 		"db0": "keys=2,expires=0,avg_ttl=0", "db7": "keys=5,expires=3,avg_ttl=0",
 		"maxmemory": "1073741824", "maxmemory_human": "1.00G", "maxmemory_policy": "noeviction",
+		"process_memory_limit": "0", "used_memory_limit": "1073741824",
 		"loading":            "0",
 		"rdb_last_save_time": "99", "rdb_last_bgsave_status": "ok", "rdb_last_bgsave_time_sec": "3",
 		"rdb_changes_since_last_save": "5", "aof_enabled": "0",

@@ -103,8 +103,8 @@ type Scripts interface {
 
 // Memory is the part of a Shard that keeps to maxmemory.
 type Memory interface {
-	// Full reports whether the keys take more than they may, and nothing can be evicted.
-	Full() bool
+	// OOM returns the error for commands that need memory, "" unless they have to be refused.
+	OOM() string
 }
 
 // Gates is the part of a Shard that reports whether its group has begun to serve a slot that the

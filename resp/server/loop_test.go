@@ -202,7 +202,7 @@ func TestNoWriteBehindADroppedReply(t *testing.T) {
 		f.server.shard = &submissions{machineShard: f.shard}
 		c, other := f.dial(), f.dial()
 		other.want(":300001|", "SETRANGE big 300000 x")
-		f.server.replyMemory.Add(3 * maxClientMemoryBytes)
+		f.server.replyMemory.Add(3 * f.server.clientMemoryLimit())
 		c.send("RPUSH a v\r\nGET big\r\nBLPOP a 0\r\nINCR n\r\n")
 		synctest.Wait()
 		other.want(":0|", "EXISTS n")

@@ -114,7 +114,7 @@ func (p *piece) admit() bool {
 	if s.group.Full() {
 		switch first := slices.IndexFunc(r.Ops, needsMemory); {
 		case first == 0:
-			p.refuse(resp.ErrOOM, needsMemory)
+			p.refuse(s.group.OOMError(), needsMemory)
 			return false
 		case first > 0: // the ops before it may free memory
 			clear(r.Ops[first:])

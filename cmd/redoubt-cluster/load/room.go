@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -51,7 +52,8 @@ func (j *job) checkRoom(ctx context.Context, found *findings) error {
 	for addr, need := range needs {
 		reply, err := j.access.Call(ctx, addr, "INFO", "server", "memory")
 		info := reply.String()
-		limit, _ := strconv.ParseInt(access.InfoField(info, "maxmemory"), 10, 64)
+		most := cmp.Or(access.InfoField(info, "used_memory_limit"), access.InfoField(info, "maxmemory"))
+		limit, _ := strconv.ParseInt(most, 10, 64)
 		if err != nil || limit == 0 || access.InfoField(info, "redis_mode") != "cluster" {
 			continue
 		}
@@ -61,7 +63,7 @@ func (j *job) checkRoom(ctx context.Context, found *findings) error {
 		}
 		if need > limit {
 			return fmt.Errorf("the master at %s would need at least %s, and its maxmemory is %s: "+
-				"raise that on all nodes of its group, or add masters",
+				"raise that (or the container's limit) on all nodes of its group, or add masters",
 				addr, show.Bytes(need), show.Bytes(limit))
 		}
 	}

@@ -65,6 +65,7 @@ func (mo *monitor) state() *health.Report {
 			FreeBytes: max(n.FreeSpace(), 0), LogBytes: saves.LogBytes, Full: saves.DiskFull,
 			SnapshotFailed: saves.LastSaveFailed, SetAsideStores: saves.SetAsideStores,
 		},
+		Limit: memoryLimit(&n.Config.Load().Memory),
 	}
 	if r.Ready = r.NotReady == ""; r.Ready {
 		mo.wasReady.Store(true)
@@ -83,6 +84,14 @@ func (mo *monitor) state() *health.Report {
 		r.Certificates = frontend.CertificatesInUse()
 	}
 	return r
+}
+
+func memoryLimit(m *config.Memory) health.Limit {
+	l := health.Limit{Bytes: m.Limit.Bytes, Short: m.Limit.Short}
+	if bytes, byLimit := m.KeysMax(); byLimit {
+		l.KeyBytes = bytes
+	}
+	return l
 }
 
 // unknownOutcomes counts the requests that were answered INDETERMINATE.

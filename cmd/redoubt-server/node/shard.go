@@ -209,10 +209,12 @@ func (s *shard) Busy() bool {
 	return g != nil && g.Busy()
 }
 
-// Full implements server.Memory.
-func (s *shard) Full() bool {
-	g := s.Member()
-	return g != nil && g.Full()
+// OOM implements server.Memory.
+func (s *shard) OOM() string {
+	if g := s.Member(); g != nil && g.Full() {
+		return g.OOMError()
+	}
+	return ""
 }
 
 // RunningScript implements server.Scripts.

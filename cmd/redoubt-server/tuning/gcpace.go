@@ -1,7 +1,6 @@
 package tuning
 
 import (
-	"math"
 	"math/rand/v2"
 	"os"
 	"runtime"
@@ -16,8 +15,9 @@ import (
 // heap all the time, so here a small heap may grow by a fixed amount (gcRoomBytes). The setting is
 // recomputed from the live heap after each collection. A collection costs by the bytes that hold
 // pointers, so a heap of long strings is collected cheaply, and gets less room (gcScanFactor). With
-// maxmemory the heap is kept within 1.25 times maxmemory plus gcRoomBytes. It may always grow by
-// gcLowPercent, or the collector would run all the time.
+// maxmemory the heap is kept within 1.25 times maxmemory plus gcRoomBytes, and in any case within a
+// part of the process's limit (limit.go). It may always grow by gcLowPercent, or the collector would
+// run all the time.
 //
 // The runtime begins a collection just in time for the recent rate of allocation. If a command then
 // allocates tens of megabytes, all goroutines have to assist until the collection is over, a tenth
@@ -58,15 +58,16 @@ func (h heap) gcPercent(most uint64) int {
 
 // mostHeapBytes returns the size within which the heap is to stay, garbage included.
 func mostHeapBytes(m *config.Memory) uint64 {
-	if m.Max == 0 || m.Max > math.MaxInt64 {
-		return math.MaxUint64
+	most := shareOf(m.Limit.Bytes, heapPercent)
+	if m.Max == 0 || m.Max > most {
+		return most
 	}
-	return m.Max + m.Max/4 + gcRoomBytes
+	return min(most, m.Max+m.Max/4+gcRoomBytes)
 }
 
 // gcPace decides when garbage is collected.
 type gcPace struct {
-	off bool // GOGC is set: the runtime alone decides
+	off bool // GOGC is set, and the process has no limit: the runtime alone decides
 
 	// Only forecast uses these.
 	collected heap      // soon after the last collection
@@ -74,8 +75,8 @@ type gcPace struct {
 	deadline  time.Time // when it is due without that growth
 }
 
-func newGCPace() *gcPace {
-	g := &gcPace{off: os.Getenv("GOGC") != ""}
+func newGCPace(limit config.MemoryLimit) *gcPace {
+	g := &gcPace{off: os.Getenv("GOGC") != "" && limit.Bytes == 0}
 	g.plan(heap{}, time.Now())
 	return g
 }
@@ -109,38 +110,60 @@ func (g *gcPace) isDue(h heap, now time.Time) bool {
 // cannot change during a collection.
 func (*gcPace) collect() { runtime.GC() }
 
-// run adjusts GOGC to the live heap and to maxmemory until stop.
-func (g *gcPace) run(cfg *config.Live, stop <-chan struct{}) {
+// run adjusts GOGC to the live heap, to maxmemory and to the process's limit, until stop.
+func (g *gcPace) run(limits *limitWatch, stop <-chan struct{}) {
 	if g.off {
 		return
 	}
 	collected := make(chan struct{}, 1)
 	notifyCollection(collected, stop)
-	calm := time.NewTimer(calmTime)
-	defer calm.Stop()
-	set, before := 0, heap{}
+	calm, reread := time.NewTimer(calmTime), time.NewTicker(limitEvery)
+	var retry <-chan time.Time // set while the node is short of memory
+	set, before, pause := 0, heap{}, retryTime
 	for {
-		now := readHeap().gcPercent(mostHeapBytes(&cfg.Load().Memory))
-		if max(now-set, set-now) > set/10 { // each change stops the world for a moment
-			debug.SetGCPercent(now)
-			set = now
+		h := readHeap()
+		set = setGCPercent(set, h.gcPercent(mostHeapBytes(&limits.cfg.Load().Memory)))
+		if !limits.judge(h) {
+			retry = nil
+		} else if retry == nil {
+			retry = time.After(pause)
 		}
 		select {
 		case <-collected:
 			calm.Reset(calmTime)
 		case <-calm.C:
-			now := readHeap()
-			switch {
-			case !now.isCalm(before):
-				calm.Reset(calmTime)
-			case now.wastes():
-				debug.FreeOSMemory()
-			}
-			before = now
+			before = freeIfCalm(before, calm)
+		case <-retry:
+			retry, pause = nil, freeMemory()
+		case <-reread.C:
+			limits.update()
 		case <-stop:
 			return
 		}
 	}
+}
+
+// setGCPercent sets GOGC unless it is near the wanted value already, since each change stops the
+// world for a moment. It returns the value that holds.
+func setGCPercent(set, wanted int) int {
+	if max(wanted-set, set-wanted) <= set/10 {
+		return set
+	}
+	debug.SetGCPercent(wanted)
+	return wanted
+}
+
+// freeIfCalm returns wasted memory if the heap has been calm since before, else it sets the timer
+// again. It returns the heap that it has seen.
+func freeIfCalm(before heap, calm *time.Timer) heap {
+	now := readHeap()
+	switch {
+	case !now.isCalm(before):
+		calm.Reset(calmTime)
+	case now.wastes():
+		debug.FreeOSMemory()
+	}
+	return now
 }
 
 // The garbage of a burst of writes stays until the next collection, which may be minutes away if
@@ -164,6 +187,7 @@ type heap struct {
 	goal      uint64 // the size at which the next collection should end
 	objects   uint64 // now, garbage included
 	retained  uint64
+	held      uint64 // all that the runtime has from the system, but for garbage and free memory
 	allocated uint64 // since the start
 	cycles    uint64 // collections that have ended
 }
@@ -173,12 +197,14 @@ func readHeap() heap {
 		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/goal:bytes"}, {Name: "/gc/heap/allocs:bytes"},
 		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"},
 		{Name: "/gc/cycles/total:gc-cycles"}, {Name: "/gc/scan/total:bytes"},
+		{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"},
 	}
 	metrics.Read(s)
 	at := func(i int) uint64 { return s[i].Value.Uint64() }
 	return heap{
 		live: at(0), goal: at(1), allocated: at(2), objects: at(3),
 		retained: at(3) + at(4), cycles: at(5), scanned: at(6),
+		held: at(7) - at(8) - at(4) - at(3) + min(at(0), at(3)),
 	}
 }
 

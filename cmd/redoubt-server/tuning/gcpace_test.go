@@ -80,7 +80,7 @@ func TestCollectionIsDue(t *testing.T) {
 func TestCollectionsAreSpread(t *testing.T) {
 	seen := map[uint64]bool{}
 	for range 1000 {
-		percent := newGCPace().percent
+		percent := newGCPace(config.MemoryLimit{}).percent
 		if seen[percent] = true; 100*percent >= gcSoonPercent*gcLargePercent {
 			t.Fatalf("at %d %% the runtime may have begun", percent)
 		}
@@ -163,7 +163,8 @@ func TestCollectionsAreNoticed(t *testing.T) {
 func TestCollectionsByAge(t *testing.T) {
 	const runtimePeriod = 2 * time.Minute
 	ageOf := func(live uint64) (age time.Duration) {
-		g, now, h := newGCPace(), time.Now(), heap{live: live, objects: live, goal: 2 * live, cycles: 1}
+		g, now := newGCPace(config.MemoryLimit{}), time.Now()
+		h := heap{live: live, objects: live, goal: 2 * live, cycles: 1}
 		for age < runtimePeriod && !g.isDue(h, now.Add(age)) {
 			age += time.Second
 		}

@@ -1,5 +1,6 @@
 // Package tuning fits Go's runtime to a node: the number of processors, the pace of garbage
-// collections, and the monitor thread. A node is correct without it. See DESIGN.md.
+// collections, the limit on memory, and the monitor thread. A node is correct without it. See
+// DESIGN.md.
 package tuning
 
 import (
@@ -26,8 +27,9 @@ func Start(live *config.Live, log *slog.Logger) *Tuner {
 				"build with CGO_ENABLED=0, and allow prctl", "error", err)
 		}
 	}
-	t, gc := &Tuner{long: newLongCommands(), stop: make(chan struct{})}, newGCPace()
-	t.running.Go(func() { gc.run(live, t.stop) })
+	limits := newLimitWatch(live, log)
+	t, gc := &Tuner{long: newLongCommands(), stop: make(chan struct{})}, newGCPace(limits.limit())
+	t.running.Go(func() { gc.run(limits, t.stop) })
 	t.running.Go(func() { paceProcs(t.long, gc, t.stop) })
 	return t
 }

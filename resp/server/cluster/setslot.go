@@ -301,8 +301,8 @@ func (h *Handler) awaitDrained(ctx context.Context, own slotmap.GroupID) error {
 
 // memoryIsScarce reports whether this node has little left of its maxmemory.
 func (h *Handler) memoryIsScarce() bool {
-	spare := int64(h.node.Config.Load().Memory.Max / scarceShare)
-	return !h.node.Data().HasRoom(spare)
+	most, _ := h.node.Config.Load().Memory.KeysMax()
+	return !h.node.Data().HasRoom(most / scarceShare)
 }
 
 // awaitSent waits until a slot that was sent to a group has arrived, or says why it stays. After

@@ -107,6 +107,7 @@ func (c *Config) memory() Memory {
 		Max: toUint(c.str("maxmemory")), Policy: c.str("maxmemory-policy"),
 		Samples: c.int("maxmemory-samples"), Tenacity: c.int("maxmemory-eviction-tenacity"),
 		LFULogFactor: c.int("lfu-log-factor"), LFUDecayTime: c.int("lfu-decay-time"),
+		Limit: c.Memory.Limit,
 	}
 	if share, ok := strings.CutSuffix(c.str("maxmemory-clients"), "%"); ok {
 		out.ClientsPerc = int(toUint(share))

@@ -55,9 +55,14 @@ func (l *Live) Set(
 			return err
 		}
 	}
-	l.current.Store(next)
+	l.publish(next)
+	return nil
+}
+
+// publish makes next the current configuration. The caller holds mu.
+func (l *Live) publish(next *Config) {
+	before := l.current.Swap(next)
 	for _, f := range l.subscribers {
 		f(before, next)
 	}
-	return nil
 }

@@ -123,6 +123,7 @@ type Memory struct {
 	LFUDecayTime int // minutes
 	ClientsMax   uint64
 	ClientsPerc  int // share of Max, when ClientsMax is written in percent
+	Limit        MemoryLimit
 }
 
 // Compact is how large containers may be that Redis keeps in a compact encoding.

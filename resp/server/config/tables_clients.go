@@ -62,7 +62,7 @@ func memoryDirectives() []directive {
 			"has no effect: keys are evicted by the entries that need their room").unless("10"),
 		directive{name: "maxmemory-clients", kind: kindMemoryPercent, def: "0", max: maxInt64}.says(
 			"counts read buffers, queued commands and replies that wait; without it the limit is " +
-				"4 GiB").unless("0"),
+				"4 GiB at most").unless("0"),
 		integer("active-expire-effort", "1", 1, 10).
 			says("has no effect: keys expire through entries of the group's log, on time").
 			unless("1"),

@@ -15,6 +15,8 @@ const (
 	// A disk is low when it has no room for lowDiskSnapshots more snapshots, or under lowDiskBytes.
 	lowDiskSnapshots = 2
 	lowDiskBytes     = 256 << 20
+	// lowMemoryPercent is how much the keys may take of what a limit leaves them without a finding.
+	lowMemoryPercent = 90
 	// certificateNotice is how long before its end a certificate is a finding.
 	certificateNotice = 14 * 24 * time.Hour
 	// maxTimeAheadSeconds is how far a group's log time may be ahead without a finding.
@@ -34,6 +36,7 @@ func (j *judge) findFaults() {
 			continue
 		}
 		j.findDiskFaults(n.ID, n.Report)
+		j.findMemoryFaults(n.ID, n.Report)
 		j.findCertificates(n.ID, n.Report)
 		for _, r := range n.Report.Replicas {
 			j.findMemberFaults(n.ID, &r)
@@ -82,6 +85,20 @@ func (j *judge) findDiskFaults(id slotmap.NodeID, r *Report) {
 		j.fault(StoresSetAside, id, "They are in set-aside/ in its data directory. "+
 			"Remove them if the cluster has all its data, else import them",
 			"has set aside stores that may be last copies: %d", n)
+	}
+}
+
+func (j *judge) findMemoryFaults(id slotmap.NodeID, r *Report) {
+	switch l, keys := r.Limit, r.Usage.MemoryBytes; {
+	case l.Short:
+		j.fault(MemoryLimit, id, "Raise the limit on all nodes of its group, or delete keys",
+			"is near its memory limit of %d MiB, with %d MiB of keys: as a master it answers OOM",
+			l.Bytes>>20, keys>>20)
+	case l.KeyBytes > 0 && keys > l.KeyBytes/100*lowMemoryPercent:
+		j.fault(MemoryLimit, id,
+			"Raise the limit on all nodes of its group, delete keys, or set a maxmemory that fits",
+			"has %d MiB of keys, and its memory limit of %d MiB leaves them %d MiB",
+			keys>>20, l.Bytes>>20, l.KeyBytes>>20)
 	}
 }
 

@@ -55,6 +55,7 @@ const (
 	DiskFull         Code = "disk-full"
 	DiskLow          Code = "disk-low"
 	DiskHangs        Code = "disk-hangs"
+	MemoryLimit      Code = "memory-limit"
 	SnapshotFailed   Code = "snapshot-failed"
 	StoresSetAside   Code = "stores-set-aside"
 	WrongClock       Code = "wrong-clock"
@@ -90,6 +91,7 @@ var rules = []Rule{
 	{NodeDown, Warning, "a node does not answer", network},
 	{DiskFull, Warning, "a disk is full", "a-full-disk"},
 	{DiskHangs, Warning, "a disk hangs", "a-disk-that-fails-or-hangs"},
+	{MemoryLimit, Warning, "a node is near its memory limit", "a-memory-limit"},
 	{MemberHeld, Warning, "a process dies at an entry", "entries-at-which-processes-die"},
 	{MembersDiffer, Warning, "members of a group have differed", "members-that-differ"},
 	{NoSpareNode, Warning, "a group cannot lose a node", ""},

@@ -36,6 +36,7 @@ type Report struct {
 
 	Usage        Usage         `json:"usage"`
 	Disk         Disk          `json:"disk"`
+	Limit        Limit         `json:"memory_limit,omitzero"`
 	Certificates []Certificate `json:"certificates,omitempty"`
 
 	// Replicas are this node's members of Raft groups: the metadata group, its data group, and
@@ -78,6 +79,13 @@ type Disk struct {
 	Full           bool  `json:"full,omitempty"`
 	SnapshotFailed bool  `json:"snapshot_failed,omitempty"` // the latest one
 	SetAsideStores int   `json:"set_aside_stores,omitempty"`
+}
+
+// Limit is the memory that a node's process may have, by its container or by GOMEMLIMIT.
+type Limit struct {
+	Bytes    uint64 `json:"bytes"`               // 0: no limit
+	KeyBytes int64  `json:"key_bytes,omitempty"` // left for the keys; 0 if maxmemory fits into it
+	Short    bool   `json:"short,omitempty"`     // the process is near it, whatever its keys take
 }
 
 // Certificate is one that a node shows to others.
