@@ -123,12 +123,29 @@ func TestPieces(t *testing.T) {
 		"SET a 1,LRANGE l 0 -1":            1,
 		"SET a 1,GET a+GET b":              1,
 		"SET a 1,EVAL x 0,INCR a+GET b":    3,
-		"SET a 1,SUNIONSTORE d a b":        1,
+		"SET a 1,SUNIONSTORE d a b":        2,
 		"SET a 1,BLPOP l 0":                1,
 	} {
 		j := &job{request: &fsm.Request{Ops: opsOf(lines)}}
 		if j.cut(m, node.Group); j.end != want {
 			t.Errorf("%s: the first piece has %d ops, want %d", lines, j.end, want)
+		}
+	}
+}
+
+// Writes that might take long share a piece. One that does is the first of its piece.
+func TestLongWriteBeginsPiece(t *testing.T) {
+	takesLong := func(op *fsm.Op) bool { return string(op.Args[1]) == "long" }
+	for lines, want := range map[string]string{
+		"SUNIONSTORE d a,SET long 1,SUNIONSTORE d a":          "3 false",
+		"SUNIONSTORE long a,SUNIONSTORE d a":                  "2 true",
+		"SET a 1,SUNIONSTORE long a,SET a 1":                  "1 false",
+		"SUNIONSTORE long a,SET a 1,INCR b+SDIFFSTORE long a": "2 true",
+	} {
+		p := &piece{request: fsm.Request{Ops: opsOf(lines)}}
+		first := p.cutAtLong(takesLong)
+		if got := fmt.Sprint(len(p.request.Ops), first != nil); got != want {
+			t.Errorf("%s: %s, want %s", lines, got, want)
 		}
 	}
 }

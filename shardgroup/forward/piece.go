@@ -117,14 +117,20 @@ func (p *piece) admit() bool {
 			p.refuse(s.group.OOMError(), needsMemory)
 			return false
 		case first > 0: // the ops before it may free memory
-			clear(r.Ops[first:])
-			r.Ops = r.Ops[:first]
+			p.keep(first)
 		}
 	}
 	if watches := r.Ops[0].Watch; len(watches) > 0 {
 		s.judge(watches)
 	}
 	return true
+}
+
+// keep leaves the piece its first n ops. The proxy sends the others again.
+func (p *piece) keep(n int) {
+	r := &p.request
+	clear(r.Ops[n:])
+	r.Ops = r.Ops[:n]
 }
 
 // refuse answers the first ops, as many as satisfy is, with an error. None has run.
@@ -142,14 +148,32 @@ func (p *piece) refuse(text string, is func(fsm.Op) bool) {
 	s.flushSoon()
 }
 
-// prepareAndSubmit submits a piece whose first write may make a very large value. Other writers of
-// its keys do not wait for it, as they would on the cluster port.
+func builds(op fsm.Op) bool { return has(&op, command.Builds) }
+
+// prepareAndSubmit submits a piece with writes that may make very large values. Other writers of
+// their keys do not wait for them, as they would on the cluster port.
 func (p *piece) prepareAndSubmit() {
 	s := p.session
-	if op := find(&p.request.Ops[0], command.Builds); s.group.TakesLong(op) {
+	if op := p.cutAtLong(s.group.TakesLong); op != nil {
 		s.group.Prepare(s.ctx, op, func() {})
 	}
 	s.log.Submit([]*fsm.Request{&p.request}, []func(err error){p.tell})
+}
+
+// cutAtLong ends the piece before a later write that takes long: the ops before it must have run
+// when its value is made. It returns the command of the first op, if that takes long.
+func (p *piece) cutAtLong(takesLong func(*fsm.Op) bool) (first *fsm.Op) {
+	for i := range p.request.Ops {
+		switch op := find(&p.request.Ops[i], command.Builds); {
+		case op == nil || !takesLong(op):
+		case i == 0:
+			first = op
+		default:
+			p.keep(i)
+			return first
+		}
+	}
+	return first
 }
 
 // told takes what the group has made of a piece.

@@ -91,7 +91,7 @@ func (j *job) cut(m *slotmap.Map, group slotmap.GroupID) {
 
 // beginsPiece reports whether the ops before this one must have run when the leader looks at it.
 func beginsPiece(op *fsm.Op) bool {
-	return op.Waits || len(op.Watch) > 0 || has(op, command.Builds) && op.IsWrite()
+	return op.Waits || len(op.Watch) > 0
 }
 
 // find returns the first command of an op that has a flag, or nil.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -273,7 +274,7 @@ func (s *session) run(b *batch) {
 		case !p.admit():
 		case !p.request.Ops[0].IsWrite():
 			b.reads = append(b.reads, p)
-		case has(&p.request.Ops[0], command.Builds):
+		case slices.ContainsFunc(p.request.Ops, builds):
 			s.spawn(p.prepareAndSubmit)
 		default:
 			b.add(&p.request, p.tell)
