@@ -59,6 +59,13 @@ type comparePass struct {
 	asking
 }
 
+func (c *comparePass) payloadBytes() int {
+	if !c.values {
+		return 0
+	}
+	return c.limits.stream
+}
+
 func (*comparePass) Function([]byte) error { return nil }
 
 func (c *comparePass) Value(v rdb.Value) error {

@@ -214,6 +214,8 @@ type checkPass struct {
 	asking
 }
 
+func (*checkPass) payloadBytes() int { return 0 }
+
 func (c *checkPass) Function(code []byte) error {
 	c.functions = append(c.functions, string(code))
 	return nil
@@ -319,6 +321,8 @@ func (l *loadPass) end() {
 	close(l.large)
 	l.workers.Wait()
 }
+
+func (l *loadPass) payloadBytes() int { return l.limits.stream }
 
 func (l *loadPass) Function([]byte) error { return nil }
 

@@ -37,7 +37,7 @@ func (im *importer) pass(
 	}
 	defer im.progress.End()
 	file := &shown{io.NewSectionReader(im.file, 0, im.file.Size()), im.job, doing, im.before}
-	err := rdb.NewReader(file).ReadRaw(h, im.limits.stream)
+	err := rdb.NewReader(file).ReadRaw(h, h.payloadBytes())
 	sent := p.flush()
 	close(p.full)
 	workers.Wait()
@@ -51,6 +51,7 @@ func (im *importer) pass(
 // passHandler turns the contents of the file into requests.
 type passHandler interface {
 	rdb.RawHandler
+	payloadBytes() int // the longest payload that it has a use for: each costs a copy and a checksum
 	start(*pipelines)
 	end() // waits for the handler's own goroutines
 }
