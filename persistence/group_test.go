@@ -155,7 +155,7 @@ func TestLogThatCannotBeRead(t *testing.T) {
 			Log: slog.New(slog.DiscardHandler)})
 		check(t, opened)
 		check(t, l.StoreLogs(entries(1, 3, 1)))
-		_, err := raftstore.ReadWhole(raftstore.NewCheckedLog(failingLog{l, err}, 0, 0),
+		_, err := raftstore.ReadWhole(raftstore.NewCheckedLog(failingLog{l, err}),
 			func(error) string { return dir })
 		if err == nil || errors.Is(g.damage(err), ErrCorrupt) != damaged {
 			t.Errorf("refused with %v", g.damage(err))

@@ -74,7 +74,7 @@ func writeWithoutSync(t *testing.T, d *Dir, g *GroupStore, engine string) {
 		path := filepath.Join(d.group("g"), boltLogName)
 		store, err := raftboltdb.New(raftboltdb.Options{Path: path, NoSync: true})
 		check(t, err)
-		unsynced, err := raftstore.ReadWhole(raftstore.NewCheckedLog(store, 0, 0),
+		unsynced, err := raftstore.ReadWhole(raftstore.NewCheckedLog(store),
 			func(error) string { return path })
 		check(t, err)
 		check(t, unsynced.StoreLogs(entries(4, 6, 1)))

@@ -143,7 +143,7 @@ func Open(path string, spaceWait *disk.SpaceWait, log *slog.Logger) (raftstore.E
 		return nil, err
 	}
 	w.BoltStore = b
-	l, err := raftstore.ReadWhole(raftstore.NewCheckedLog(w, 0, 0), func(error) string { return path })
+	l, err := raftstore.ReadWhole(raftstore.NewCheckedLog(w), func(error) string { return path })
 	if err == nil {
 		w.releaseSpace()
 	}

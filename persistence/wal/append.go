@@ -10,9 +10,10 @@ import (
 
 	"github.com/hashicorp/raft-wal/types"
 	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
-// How an append reaches the disk. The segment's writer encodes it and calls segmentFile.WriteAt
+// How an append reaches the disk. The tailWriter encodes it and calls segmentFile.write
 // once. StoreLogs then syncs it. After StoreUnsynced and under NoSync (persistence/lazy.go) that is
 // done later. Every sync of an append ends in segmentFile.syncNow.
 
@@ -105,32 +106,38 @@ func (l *walLog) newSegmentFile(file *os.File) (*segmentFile, error) {
 		zeros: l.zeros, lastSync: l.LastSync, size: info.Size()}, nil
 }
 
-// WriteAt writes at the end of the log. It may find the disk full: the append that fills a segment
-// goes beyond the preallocated size, and not every file system preallocates.
-func (f *segmentFile) WriteAt(b []byte, off int64) (n int, err error) {
-	end := off + int64(len(b))
-	err = f.spaceWait.Await(func() (err error) {
-		if end > f.size {
-			if err := grow(f.file, f.size, end); err != nil {
-				return err
-			}
-			f.size = end
-		}
-		n, err = f.WritableFile.WriteAt(b, off)
+// write writes an append at the end of the log. It may find the disk full: the append that fills a
+// segment goes beyond the preallocated size, and not every file system preallocates.
+func (f *segmentFile) write(parts *long.Parts, off int64) error {
+	end := off + int64(parts.Len())
+	if err := f.spaceWait.Await(func() error { return f.writeParts(parts, off, end) }); err != nil {
 		return err
-	})
-	if err != nil {
-		return n, err
 	}
-	f.end.Store(end)
+	f.end.Store(end) // only now: a sync that runs meanwhile must not note half an append
 	if end <= f.filled {
-		return n, nil
+		return nil
 	}
 	f.filled = end
-	if len(b) <= zeroForBytes {
-		err = f.zeroAhead()
+	if parts.Len() <= zeroForBytes {
+		return f.zeroAhead()
 	}
-	return n, err
+	return nil
+}
+
+func (f *segmentFile) writeParts(parts *long.Parts, off, end int64) error {
+	if end > f.size {
+		if err := grow(f.file, f.size, end); err != nil {
+			return err
+		}
+		f.size = end
+	}
+	for part := range parts.All {
+		if _, err := f.WriteAt(part, off); err != nil {
+			return err
+		}
+		off += int64(len(part))
+	}
+	return nil
 }
 
 func (f *segmentFile) zeroAhead() error {
@@ -145,9 +152,6 @@ func (f *segmentFile) zeroAhead() error {
 	}
 	return err
 }
-
-// Sync is called by the segment's writer after each append. It leaves the work to Tail.sync.
-func (f *segmentFile) Sync() error { return nil }
 
 // syncNow syncs new appends, if there are any, and notes that. The file's name is durable already
 // (createSegment). After a failure it syncs no more: the writes of that sync may be lost, and a

@@ -2,6 +2,7 @@ package wal
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -19,8 +20,8 @@ import (
 // mendTail checks and repairs the last segment, which was being written, before the log opens
 // it.
 //
-// raft-wal treats the first unreadable frame as the torn tail of a crash. If that frame is damage
-// in the middle of the segment, acknowledged entries would be dropped silently. An append is
+// The first unreadable frame may be the torn tail of a crash. But if it is damage in the middle of
+// the segment, cutting there would drop acknowledged entries silently. An append is
 // written only when the previous one is on disk. So if a commit frame and then an intact entry
 // follow the unreadable bytes, those bytes had been synced, and the segment is damaged. Damage with
 // nothing intact behind it is found by last_sync.go, unless a loss of power has left an old note.
@@ -45,47 +46,42 @@ import (
 // exited because the sync failed. So the segment is synced and read from the disk (disk.SettleFile)
 // before it is used or listed as closed.
 
-// The layout of a segment, frames at multiples of eight bytes:
-//
-//	header:32 (type:1 0:3 size:4 payload padding)...
-//
-// The entries of an append are followed by a commit frame. Its size field holds the CRC-32C of all
-// bytes since the previous commit frame, or since the start of the file.
-const (
-	segmentHeaderBytes = 32
-	frameHeaderBytes   = 8
-	frameEntry         = 1
-	frameIndex         = 2
-	frameCommit        = 3
-)
-
-// mendTail mends the segment that was being written.
-func mendTail(dir string, tail types.SegmentInfo, o Options) error {
+// mendTail mends the segment that was being written, and returns what it holds then.
+func mendTail(dir string, tail types.SegmentInfo, o Options) (found segmentScan, err error) {
 	if !tail.SealTime.IsZero() {
-		return disk.Damaged(filepath.Join(dir, listName), errors.New("the last segment is closed"))
+		return found, disk.Damaged(filepath.Join(dir, listName),
+			errors.New("the last segment is closed"))
 	}
 	name := segment.FileName(tail)
 	path := filepath.Join(dir, name)
 	if !o.Clean {
 		if err := disk.SettleFile(path); err != nil {
-			return err
+			return found, err
 		}
 	}
 	b, size, err := readWritten(path)
 	if err != nil {
-		return err
+		return found, err
 	}
-	found := scanSegment(b)
-	if err := checkTail(tail, size, found); err != nil {
-		return disk.Damaged(path, err)
+	found = scanSegment(b)
+	if err := cmp.Or(checkHeader(tail, b[:found.end]), checkTail(tail, size, found)); err != nil {
+		return found, disk.Damaged(path, err)
 	}
 	if err := truncateTornAppend(path, b, found.end, o); err != nil {
-		return err
+		return found, err
 	}
 	if err := disk.SyncPath(path); err != nil {
-		return err
+		return found, err
 	}
 	o.LastSync.note(name, int64(found.end))
+	return found, nil
+}
+
+// checkHeader checks that the committed bytes of a file, if it has any, are the listed segment's.
+func checkHeader(tail types.SegmentInfo, committed []byte) error {
+	if len(committed) > 0 && !bytes.HasPrefix(committed, appendSegmentHeader(nil, tail)) {
+		return fmt.Errorf("%w: the header is that of another segment", types.ErrCorrupt)
+	}
 	return nil
 }
 
@@ -142,16 +138,17 @@ func checkTail(tail types.SegmentInfo, size int64, found segmentScan) error {
 		return fmt.Errorf("%d bytes are left of the %d that were laid out", size, tail.SizeLimit)
 	}
 	if least := tail.MinIndex - min(tail.BaseIndex, tail.MinIndex); least > 0 &&
-		uint64(found.entries) <= least {
-		return fmt.Errorf("%d entries are left of at least %d", found.entries, least+1)
+		uint64(len(found.offsets)) <= least {
+		return fmt.Errorf("%d entries are left of at least %d", len(found.offsets), least+1)
 	}
 	return nil
 }
 
 // segmentScan is what a segment holds up to its last good commit.
 type segmentScan struct {
-	end     int // the offset just after that commit
-	entries int // the number of entries before end
+	end        int      // the offset just after that commit
+	offsets    []uint32 // of the frames of its entries
+	indexStart uint64   // the offset of its index; 0: it is not sealed
 }
 
 // scanSegment walks frames as long as they and their commits are good.
@@ -165,7 +162,9 @@ func scanSegment(b []byte) (good segmentScan) {
 		}
 		switch kind {
 		case frameEntry:
-			seen.entries++
+			seen.offsets = append(seen.offsets, uint32(at))
+		case frameIndex:
+			seen.indexStart = uint64(at + frameHeaderBytes)
 		case frameCommit:
 			if binary.LittleEndian.Uint32(b[at+4:]) != disk.Checksum(b[since:at]) {
 				return good
@@ -176,23 +175,6 @@ func scanSegment(b []byte) (good segmentScan) {
 		}
 		at += size
 	}
-}
-
-// frame reads the header of the frame at an offset; ok is false if no valid frame starts there.
-func frame(b []byte, at int) (kind byte, size int, ok bool) {
-	if at+frameHeaderBytes > len(b) {
-		return 0, 0, false
-	}
-	kind = b[at]
-	switch kind {
-	case frameCommit:
-		return kind, frameHeaderBytes, true
-	case frameEntry, frameIndex:
-		n := uint64(binary.LittleEndian.Uint32(b[at+4:]))
-		size := frameHeaderBytes + (n+7)&^7
-		return kind, int(size), size <= uint64(len(b)-at)
-	}
-	return 0, 0, false
 }
 
 // provesDamage reports whether b, the bytes after the last good commit, contains a commit frame
@@ -214,10 +196,8 @@ func wholeEntry(b []byte, at int, salt uint64) bool {
 	if !ok || kind != frameEntry {
 		return false
 	}
-	start := at + frameHeaderBytes
-	n := int(binary.LittleEndian.Uint32(b[at+4:]))
 	var wrapped, e raft.Log
-	err := decodeRecord(b[start:start+n], &wrapped)
+	err := decodeRecord(payload(b, at), &wrapped)
 	return err == nil && (salt == 0 || wrapped.Term == salt) &&
 		raftstore.DecodeEntry(wrapped.Data, &e) == nil
 }

@@ -87,7 +87,7 @@ func TestTornTailIsCut(t *testing.T) {
 func ForgedEntry(t *testing.T, index uint64) (value []byte) {
 	t.Helper()
 	inner := raftstore.AppendEntry(nil, &raft.Log{Index: index, Term: 1, Data: []byte("forged")})
-	body := encodeRecords([]*raft.Log{{Index: index, Data: inner}})[0].Data
+	body := encodeRecord(index, 0, inner)
 	for range frameHeaderBytes {
 		value = append(value, frameCommit, 0, 0, 0, 1, 2, 3, 4, frameEntry, 0, 0, 0)
 		value = binary.LittleEndian.AppendUint32(value, uint32(len(body)))

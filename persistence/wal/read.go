@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/types"
 	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
 // A log grows with the data, but a node has a fixed reserve of file descriptors. So only the tail
@@ -56,14 +57,14 @@ func (l *walLog) GetLog(index uint64, e *raft.Log) error {
 	if err != nil {
 		return err
 	}
-	defer record.Close()
-	err = decodeRecord(record.Bs, e)
-	e.Data = bytes.Clone(e.Data)
-	return err
+	if err := decodeRecord(record, e); err != nil {
+		return err
+	}
+	return raftstore.DecodeEntry(e.Data, e)
 }
 
 // read returns the record of an entry. If it may open the segment, it keeps other readers out.
-func (l *walLog) read(index uint64, mayOpen bool) (*types.PooledBuffer, error) {
+func (l *walLog) read(index uint64, mayOpen bool) ([]byte, error) {
 	lock := l.mu.RLocker()
 	if mayOpen {
 		lock = &l.mu
@@ -79,11 +80,11 @@ func (l *walLog) read(index uint64, mayOpen bool) (*types.PooledBuffer, error) {
 	}
 	info := l.list.Segments[l.position(index)]
 	if info.ID == l.tailInfo().ID {
-		return l.writer.GetLog(index)
+		return l.writer.read(index)
 	}
 	for _, s := range l.sealed {
 		if s.info.ID == info.ID {
-			return s.GetLog(index)
+			return readSealed(s, index)
 		}
 	}
 	if !mayOpen {
@@ -93,7 +94,20 @@ func (l *walLog) read(index uint64, mayOpen bool) (*types.PooledBuffer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return reader.GetLog(index)
+	return readSealed(reader, index)
+}
+
+// readSealed returns a record in memory of its own. The library lends it only for short ones.
+func readSealed(s types.SegmentReader, index uint64) ([]byte, error) {
+	record, err := s.GetLog(index)
+	if err != nil {
+		return nil, err
+	}
+	defer record.Close()
+	if record.CloseFn != nil {
+		return bytes.Clone(record.Bs), nil
+	}
+	return record.Bs, nil
 }
 
 // openSealed opens a sealed segment. The caller holds l.mu.

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft-wal/types"
 	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
 )
 
@@ -12,32 +11,23 @@ import (
 //
 //	index term type length data recordEnd
 //
-// This is raft-wal's encoding of an entry that has the type 0, no extensions and no time. That is
-// enough for the outer entries of raftstore.CheckedLog.
+// This is raft-wal's encoding of an entry that has the type 0, no extensions and no time. The term
+// is the group's salt (log_end.go), and the data is the real entry with its checksum, as raftstore
+// encodes it.
 const (
 	recordCodec = 1 // names this encoding in the list and in the header of a segment
 	// recordEnd is the length of the extensions, and the zero time as MarshalBinary writes it.
 	recordEnd = "\x00" + "\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\xff\xff"
-	// maxRecordExtraBytes bounds what a record adds to its data.
-	maxRecordExtraBytes = 3*binary.MaxVarintLen64 + 1 + len(recordEnd)
+	// maxRecordHeadBytes bounds what comes before the data.
+	maxRecordHeadBytes = 3*binary.MaxVarintLen64 + 1
 )
 
-// encodeRecords returns the records of entries.
-func encodeRecords(entries []*raft.Log) []types.LogEntry {
-	size := 0
-	for _, e := range entries {
-		size += len(e.Data) + maxRecordExtraBytes
+// appendRecordHead appends what comes before a record's data, which has size bytes.
+func appendRecordHead(b []byte, index, term uint64, size int) []byte {
+	for _, n := range [...]uint64{index, term, 0, uint64(size)} {
+		b = binary.AppendUvarint(b, n)
 	}
-	b, records := make([]byte, 0, size), make([]types.LogEntry, len(entries))
-	for i, e := range entries {
-		start := len(b)
-		for _, n := range [...]uint64{e.Index, e.Term, 0, uint64(len(e.Data))} {
-			b = binary.AppendUvarint(b, n)
-		}
-		b = append(append(b, e.Data...), recordEnd...)
-		records[i] = types.LogEntry{Index: e.Index, Data: b[start:]}
-	}
-	return records
+	return b
 }
 
 // decodeRecord sets e to the entry of a record. Its Data is a part of b.

@@ -21,7 +21,7 @@ import (
 
 // The log engine wal is a row of segment files, and a list that says which indexes each one holds
 // (list.go). The format of a segment is that of hashicorp/raft-wal, whose package segment
-// encodes and decodes it. The files, their syncs and the list are managed here.
+// reads the sealed ones. The last segment (tail.go), the syncs and the list are managed here.
 //
 // Entries are appended to the last segment, the tail (append.go). The append that fills the
 // tail also seals it: it writes an index of the entries. The next append then begins a new segment.
@@ -54,8 +54,7 @@ type Options struct {
 	Log       *slog.Logger
 }
 
-// walLog is the log engine wal. It stores the Index, Term and Data of an entry: see
-// raftstore.CheckedLog.
+// walLog is the log engine wal.
 type walLog struct {
 	Options
 	dir    string
@@ -68,8 +67,8 @@ type walLog struct {
 
 	mu     sync.RWMutex          // guards what follows; list and writer change under writing too
 	list   types.PersistentState // what the list's file holds
-	writer types.SegmentWriter   // of the tail
-	sealed []sealedSegment       // the other segments that are open, in the order of opening
+	writer *tailWriter
+	sealed []sealedSegment // the other segments that are open, in the order of opening
 }
 
 var (
@@ -110,14 +109,15 @@ func Open(dir string, o Options) (raftstore.Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := raftstore.NewCheckedLog(w, o.Size, o.Salt)
+	l := raftstore.NewSelfCheckedLog(w, o.Size)
 	return raftstore.ReadWhole(l, w.damagedFile)
 }
 
 // openTail mends and opens the last segment of the list.
 func (l *walLog) openTail() error {
 	info := l.tailInfo()
-	if err := mendTail(l.dir, info, l.Options); err != nil {
+	found, err := mendTail(l.dir, info, l.Options)
+	if err != nil {
 		return err
 	}
 	file, err := os.OpenFile(l.path(info), os.O_RDWR, 0)
@@ -125,12 +125,10 @@ func (l *walLog) openTail() error {
 		return err
 	}
 	tail, err := l.newSegmentFile(file)
-	if err == nil {
-		l.writer, err = filerOf(tail).RecoverTail(info)
-	}
 	if err != nil {
-		return errors.Join(disk.DamageAt(file.Name(), err), file.Close())
+		return errors.Join(err, file.Close())
 	}
+	l.writer = &tailWriter{info: info, file: tail, salt: l.Salt, written: found}
 	l.Tail.file.Store(tail)
 	l.publishBounds()
 	return nil
@@ -144,8 +142,7 @@ func (l *walLog) path(s types.SegmentInfo) string {
 
 // publishBounds shows readers the entries that the list and the tail hold.
 func (l *walLog) publishBounds() {
-	last := cmp.Or(l.writer.LastIndex(), l.tailInfo().BaseIndex-1)
-	r := indexRange{l.list.Segments[0].MinIndex, last}
+	r := indexRange{l.list.Segments[0].MinIndex, l.writer.lastIndex()}
 	if r.last < r.first {
 		r = indexRange{}
 	}
@@ -189,12 +186,11 @@ func (l *walLog) append(entries []*raft.Log, sync bool) error {
 	if len(entries) == 0 {
 		return nil
 	}
-	records := encodeRecords(entries)
 	return l.write(func() error {
 		if err := l.prepareTail(entries[0].Index); err != nil {
 			return err
 		}
-		if err := l.writer.Append(records); err != nil { // it undoes an append that fails
+		if err := l.writer.append(entries); err != nil {
 			return err
 		}
 		if sync {
@@ -214,8 +210,8 @@ func (l *walLog) prepareTail(next uint64) error {
 	if last == 0 && next != l.tailInfo().BaseIndex {
 		return l.beginSegment(nil, next)
 	}
-	if full, _, err := l.writer.Sealed(); err != nil || !full {
-		return err
+	if !l.writer.sealed() {
+		return nil
 	}
 	return l.continueAfter(last)
 }
@@ -268,12 +264,12 @@ func (l *walLog) continueAfter(last uint64) error {
 	return l.beginSegment(kept, last+1)
 }
 
-// sealTail writes the tail's index, unless it has one, and returns its offset. The writer cannot
-// repeat that after a failure, so this one write waits for space under the lock.
+// sealTail writes the tail's index, unless it has one, and returns its offset. This one write
+// waits for space under the lock, so that no append follows half an index.
 func (l *walLog) sealTail() (indexStart uint64, err error) {
 	file := l.Tail.file.Load()
 	file.spaceWait = l.SpaceWait
-	indexStart, l.failed = l.writer.ForceSeal()
+	indexStart, l.failed = l.writer.seal()
 	file.spaceWait = nil
 	return indexStart, l.failed
 }
@@ -291,11 +287,7 @@ func (l *walLog) beginSegment(kept []types.SegmentInfo, base uint64) error {
 	if err != nil {
 		return fmt.Errorf("lay out segment: %w", err)
 	}
-	var writer types.SegmentWriter
 	tail, err := l.newSegmentFile(file)
-	if err == nil {
-		writer, err = filerOf(tail).Create(info)
-	}
 	if err == nil {
 		err = l.saveList(list)
 	}
@@ -306,18 +298,18 @@ func (l *walLog) beginSegment(kept []types.SegmentInfo, base uint64) error {
 		return errors.Join(err, file.Close())
 	}
 	l.Tail.file.Store(tail)
-	l.install(list, writer)
+	l.install(list, &tailWriter{info: info, file: tail, salt: l.Salt})
 	return nil
 }
 
 // install shows readers a list that was saved, and the writer of its tail. It closes and deletes
 // the files that the log does not need any more. They are synced, and the next opening removes any
 // that stay, so errors do not matter.
-func (l *walLog) install(list types.PersistentState, writer types.SegmentWriter) {
+func (l *walLog) install(list types.PersistentState, writer *tailWriter) {
 	l.mu.Lock()
 	before := l.list.Segments
 	if l.writer != nil && l.writer != writer {
-		_ = l.writer.Close() // and its buffer goes, which may be twice as large as an append
+		_ = l.writer.file.Close()
 	}
 	l.list, l.writer = list, writer
 	l.publishBounds()
@@ -346,24 +338,22 @@ func (l *walLog) Close() error {
 		return nil
 	}
 	l.closeSealed(func(types.SegmentInfo) bool { return true })
-	return errors.Join(err, l.writer.Close())
+	return errors.Join(err, l.writer.file.Close())
 }
 
-// filerOf returns the means to encode and decode a segment in a file that is open already.
+// filerOf returns the means to decode a segment in a file that is open already.
 func filerOf(file types.WritableFile) *segment.Filer {
 	return segment.NewFiler("", oneFile{file: file})
 }
 
-// oneFile is a file system in which every name stands for the same open file. It cannot list or
-// delete.
+// oneFile is a file system in which every name stands for the same open file. It can only open
+// it for reading.
 type oneFile struct {
 	types.VFS
 	file types.WritableFile
 }
 
-func (o oneFile) Create(_, _ string, _ uint64) (types.WritableFile, error) { return o.file, nil }
-func (o oneFile) OpenWriter(_, _ string) (types.WritableFile, error)       { return o.file, nil }
-func (o oneFile) OpenReader(_, _ string) (types.ReadableFile, error)       { return o.file, nil }
+func (o oneFile) OpenReader(_, _ string) (types.ReadableFile, error) { return o.file, nil }
 
 // StoreUnsynced appends entries without syncing them.
 func (l *walLog) StoreUnsynced(entries []*raft.Log) error { return l.append(entries, false) }

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 	"github.com/redoubtdb/redoubt/persistence/internal/disk"
 	"github.com/redoubtdb/redoubt/persistence/internal/raftstore"
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // recorder is a file that notes what is done to it.
@@ -53,11 +54,7 @@ func TestZerosAreWrittenAheadOfTheLog(t *testing.T) {
 		t.Helper()
 		b := bytes.Repeat([]byte{byte('a' + len(r.writes))}, n)
 		copy(content[at:], b)
-		written, err := f.WriteAt(b, at)
-		check(t, err)
-		if written != n {
-			t.Errorf("%d of %d bytes written", written, n)
-		}
+		check(t, f.write(&long.Parts{End: b}, at))
 		at += int64(n)
 	}
 	for _, n := range []int{100, 200, 800, 10, 1300, 90} { // to the very end
@@ -88,8 +85,7 @@ func TestZerosAreWrittenAheadOfTheLog(t *testing.T) {
 
 func TestNoZerosAreWrittenForLargeWrites(t *testing.T) {
 	f, r := newRecorded(t, 1<<20)
-	_, err := f.WriteAt(make([]byte, zeroForBytes+1), 0)
-	check(t, err)
+	check(t, f.write(&long.Parts{End: make([]byte, zeroForBytes+1)}, 0))
 	if len(r.writes) != 1 {
 		t.Errorf("writes %v", r.writes)
 	}
@@ -179,7 +175,7 @@ func TestEntryIsDeletedWhileItIsRead(t *testing.T) {
 func TestRecordBytes(t *testing.T) {
 	const want = "\xac\x02\x07\x00\x04data\x00" +
 		"\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\xff\xff"
-	got := encodeRecords([]*raft.Log{{Index: 300, Term: 7, Data: []byte("data")}})[0].Data
+	got := encodeRecord(300, 7, []byte("data"))
 	if string(got) != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -192,7 +188,7 @@ func FuzzRecord(f *testing.F) {
 	f.Fuzz(func(t *testing.T, index, term uint64, data []byte) {
 		var e raft.Log
 		_ = decodeRecord(data, &e) // must not panic
-		record := encodeRecords([]*raft.Log{{Index: index, Term: term, Data: data}})[0].Data
+		record := encodeRecord(index, term, data)
 		check(t, decodeRecord(record, &e))
 		if e.Index != index || e.Term != term || !bytes.Equal(e.Data, data) {
 			t.Errorf("entry %d of term %d with %q is decoded as %v", index, term, data, e)

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"bufio"
-	"encoding/binary"
 	"errors"
 	"io"
 	"net"
@@ -15,14 +14,14 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // How AppendEntries travel. Nearly all that members say to each other is AppendEntries: entries,
 // and heartbeats. The library looks up how to encode them field by field, each with its name, which
 // took a twelfth of the processor time of a write and most of that of an idle cluster. So these
 // requests have connections and an encoding of their own; everything else is the library's
-// (docs/adr/0055).
+// (entries_wire.go, docs/adr/0055).
 //
 //  1. Such a connection begins like all of the group's. Then the side that has dialed sends a byte
 //     that is no request of the library's (greeting). The other side answers with the same.
@@ -36,13 +35,6 @@ import (
 // A request does not time out while its bytes reach the peer and this member leads in its term
 // (patientConn). Giving up would not free a narrow link: the kernel goes on sending what a
 // closed connection holds, so each attempt would share the link with all earlier ones.
-//
-// In the encoding numbers are varints, and bytes follow their length.
-//
-//	request  protocol version, id and address of the sender, term, index and term of the entry
-//	         before, commit index, number of entries, entries
-//	entry    index, term, type, when it was proposed (ns since 1970, 0: unknown), data, extensions
-//	answer   flags, term, last index, and with flagError the text of an error
 
 const (
 	greeting      = 'E'
@@ -59,7 +51,7 @@ type entryConn struct {
 	stream   net.Conn      // wraps Conn; used only to close it
 	limit    time.Duration // for a request, besides what its size needs
 	in       *bufio.Reader
-	out      []byte
+	out      long.Parts
 	dialed   time.Time
 	until    time.Time // the deadline for sending
 
@@ -204,10 +196,17 @@ func (e *entryConns) discard(peer string) {
 // send writes a request.
 func (c *entryConn) send(req *raft.AppendEntriesRequest) error {
 	c.term.Store(req.Term)
-	b := appendRequest(c.out[:0], req)
-	if c.out = b; cap(b) > keptBuffer {
-		c.out = nil
+	defer c.out.Reset(keptBuffer)
+	encodeRequest(&c.out, req)
+	for part := range c.out.All {
+		if err := c.write(part); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+func (c *entryConn) write(b []byte) error {
 	for len(b) > 0 {
 		if now := time.Now(); c.until.Sub(now) < c.limit {
 			c.until = now.Add(c.limit + c.limit/deadlineSlack)
@@ -444,7 +443,7 @@ func (p *pipeline) answered() *sentEntries {
 		return nil
 	}
 	s := p.sent[0]
-	p.sent = append(p.sent[:0], p.sent[1:]...)
+	p.sent = slices.Delete(p.sent, 0, 1)
 	p.bytes -= requestBytes(s.req)
 	p.due = time.Now().Add(p.conn.allowed(p.bytes)) // counted from the last progress
 	<-p.underWay
@@ -533,163 +532,4 @@ func covered(s *sentEntries) uint64 {
 		return 0
 	}
 	return min(s.req.LeaderCommitIndex, s.req.PrevLogEntry+uint64(len(s.req.Entries)))
-}
-
-// What an answer's first byte says.
-const (
-	flagSuccess     = 1 << iota // the log matches
-	flagNoPause                 // do not wait before the next attempt
-	flagError                   // the request was not handled
-	answerFlags     = flagSuccess | flagNoPause | flagError
-	maxHeaderBytes  = 1 << 10 // of an id, an address or an error
-	entriesExpected = 64      // the most entries allocated before they are read
-	atOnceBytes     = 4 << 20 // the most bytes allocated before they are read
-)
-
-var errWire = errors.New("malformed AppendEntries")
-
-// appendRequest encodes a request.
-func appendRequest(b []byte, r *raft.AppendEntriesRequest) []byte {
-	b = binary.AppendUvarint(b, uint64(r.ProtocolVersion))
-	b = appendPart(appendPart(b, r.ID), r.Addr)
-	for _, n := range []uint64{
-		r.Term, r.PrevLogEntry, r.PrevLogTerm, r.LeaderCommitIndex, uint64(len(r.Entries)),
-	} {
-		b = binary.AppendUvarint(b, n)
-	}
-	for _, e := range r.Entries {
-		b = binary.AppendUvarint(b, e.Index)
-		b = binary.AppendUvarint(b, e.Term)
-		b = binary.AppendUvarint(b, uint64(e.Type))
-		proposed := int64(0)
-		if !e.AppendedAt.IsZero() {
-			proposed = e.AppendedAt.UnixNano()
-		}
-		b = binary.AppendVarint(b, proposed)
-		b = appendPart(appendPart(b, e.Data), e.Extensions)
-	}
-	return b
-}
-
-func appendPart(b, part []byte) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(part))), part...)
-}
-
-// requestBytes is about how long a request gets.
-func requestBytes(r *raft.AppendEntriesRequest) (n int) {
-	for _, e := range r.Entries {
-		n += len(e.Data) + len(e.Extensions)
-	}
-	return n
-}
-
-// wireReader reads numbers and bytes. After the first error everything reads as empty.
-type wireReader struct {
-	*bufio.Reader
-	err error
-}
-
-func (r *wireReader) number() uint64 {
-	if r.err != nil {
-		return 0
-	}
-	n, err := binary.ReadUvarint(r.Reader)
-	r.err = err
-	return n
-}
-
-// part reads a length and that many bytes into a new slice. A large slice grows as its bytes
-// arrive, so that a wrong length cannot exhaust memory.
-func (r *wireReader) part(limit uint64) []byte {
-	n := r.number()
-	if n > limit {
-		r.err = errWire
-	}
-	if n == 0 || r.err != nil {
-		return nil
-	}
-	b := make([]byte, min(n, atOnceBytes))
-	_, r.err = io.ReadFull(r, b)
-	for uint64(len(b)) < n && r.err == nil {
-		have := len(b)
-		b = append(b, make([]byte, min(n-uint64(have), uint64(have)))...)
-		_, r.err = io.ReadFull(r, b[have:])
-	}
-	return slices.Clip(b)
-}
-
-// readRequest reads a request, or waits for it.
-func readRequest(in *bufio.Reader) (*raft.AppendEntriesRequest, error) {
-	r := wireReader{Reader: in}
-	req := new(raft.AppendEntriesRequest)
-	req.ProtocolVersion = raft.ProtocolVersion(r.number())
-	req.ID, req.Addr = r.part(maxHeaderBytes), r.part(maxHeaderBytes)
-	req.Term, req.PrevLogEntry, req.PrevLogTerm = r.number(), r.number(), r.number()
-	req.LeaderCommitIndex = r.number()
-	if n := r.number(); n > 0 {
-		req.Entries = make([]*raft.Log, 0, min(n, entriesExpected))
-		for range n {
-			if r.err != nil {
-				break
-			}
-			req.Entries = append(req.Entries, r.entry())
-		}
-	}
-	return req, r.err
-}
-
-func (r *wireReader) entry() *raft.Log {
-	e := &raft.Log{Index: r.number(), Term: r.number(), Type: raft.LogType(r.number())}
-	if r.err == nil {
-		var proposed int64
-		if proposed, r.err = binary.ReadVarint(r.Reader); proposed != 0 {
-			e.AppendedAt = time.Unix(0, proposed)
-		}
-	}
-	e.Data, e.Extensions = r.part(persistence.MaxEntryBytes), r.part(persistence.MaxEntryBytes)
-	return e
-}
-
-// appendAnswer encodes what the library, or the filter, has answered.
-func appendAnswer(b []byte, a raft.RPCResponse) []byte {
-	resp, _ := a.Response.(*raft.AppendEntriesResponse)
-	if resp == nil {
-		resp = new(raft.AppendEntriesResponse)
-	}
-	flags := byte(0)
-	if resp.Success {
-		flags |= flagSuccess
-	}
-	if resp.NoRetryBackoff {
-		flags |= flagNoPause
-	}
-	if a.Error != nil {
-		flags |= flagError
-	}
-	b = binary.AppendUvarint(binary.AppendUvarint(append(b, flags), resp.Term), resp.LastLog)
-	if a.Error != nil {
-		text := a.Error.Error()
-		b = appendPart(b, []byte(text[:min(len(text), maxHeaderBytes)]))
-	}
-	return b
-}
-
-// readAnswer reads an answer. refused is the other side's error, err the connection's.
-func readAnswer(in *bufio.Reader, resp *raft.AppendEntriesResponse) (refused, err error) {
-	flags, err := in.ReadByte()
-	if err != nil {
-		return nil, err
-	}
-	if flags&^answerFlags != 0 {
-		return nil, errWire
-	}
-	r := wireReader{Reader: in}
-	*resp = raft.AppendEntriesResponse{
-		RPCHeader: header(), Term: r.number(), LastLog: r.number(),
-		Success: flags&flagSuccess != 0, NoRetryBackoff: flags&flagNoPause != 0,
-	}
-	if flags&flagError != 0 {
-		refused = errors.New(string(r.part(maxHeaderBytes)))
-	}
-	return refused, r.err
 }

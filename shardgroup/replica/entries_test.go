@@ -6,10 +6,13 @@ import (
 	"errors"
 	"math/rand/v2"
 	"reflect"
+	"runtime"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // randomRequest is a request as leaders send them, large entries included.
@@ -40,10 +43,25 @@ func randomRequest(rng *rand.Rand) *raft.AppendEntriesRequest {
 		r.Entries = append(r.Entries, e)
 	}
 	if rng.IntN(100) == 0 {
-		large := make([]byte, 2*atOnceBytes+rng.IntN(atOnceBytes))
-		r.Entries = append(r.Entries, &raft.Log{Index: 1, Data: large})
+		large := bytes.Repeat([]byte{'l'}, 1<<20+rng.IntN(1<<20))
+		r.Entries = slices.Insert(r.Entries, len(r.Entries)/2, &raft.Log{Index: 1, Data: large})
 	}
 	return r
+}
+
+// A large entry is sent without a copy, and received with one.
+func TestLargeEntryOnTheWire(t *testing.T) {
+	const size = 8 << 20
+	req := &raft.AppendEntriesRequest{Entries: []*raft.Log{{Data: make([]byte, size)}}}
+	in := bufio.NewReader(bytes.NewReader(appendRequest(nil, req)))
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	encodeRequest(new(long.Parts), req)
+	_, err := readRequest(in)
+	runtime.ReadMemStats(&after)
+	if n := after.TotalAlloc - before.TotalAlloc; err != nil || n > size*3/2 {
+		t.Errorf("%d bytes were allocated for an entry of %d: %v", n, size, err)
+	}
 }
 
 func TestRequestsOnTheWire(t *testing.T) {
@@ -86,8 +104,7 @@ func TestAnswersOnTheWire(t *testing.T) {
 	}
 }
 
-// FuzzRequest: whatever a peer sends ends in a request or an error, with no more memory than has
-// come.
+// FuzzRequest: whatever a peer sends ends in a request or an error.
 func FuzzRequest(f *testing.F) {
 	f.Add(appendRequest(nil, randomRequest(rand.New(rand.NewPCG(2, 2)))))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -196,7 +196,7 @@ func (r *Replica) open(d Deps) (err error) {
 	if !r.options.exposed.has(hazardRollback) {
 		guarded.committed, guarded.rolledBack = r.committed, r.failUnlessWitnessLeads
 	}
-	recent := &recentEntries{LogStore: guarded}
+	recent := &recentEntries{LogStore: guarded, exposed: r.options.exposed}
 	r.entries, r.libraryLog.recentEntries = recent, recent
 	r.machine = &machine{
 		inner: d.FSM, fail: r.fail, due: r.checkSnapshotDue,

@@ -15,8 +15,9 @@ import (
 )
 
 // What stands between the library and the disk. The library's log is recentEntries, which keeps the
-// latest entries in memory. Below it logStore handles errors and limits what is truncated, and the
-// flusher syncs a leader's entries in the background. Term and vote go through stableStore.
+// latest entries in memory (recent.go). Below it logStore handles errors and limits what is
+// truncated, and the flusher syncs a leader's entries in the background. Term and vote go through
+// stableStore.
 //
 // Errors. The library panics at some errors of its stores, and goes on after others. Here the first
 // error fails the replica, and from then on (and after Shutdown, when the storage may be closed)
@@ -112,90 +113,6 @@ func (w *stopwatch) elapsed() time.Duration {
 		return 0
 	}
 	return time.Since(w.born) - time.Duration(since)
-}
-
-// What the latest entries may take in memory. A leader reads them to send them, a moment after it
-// has stored them.
-const (
-	recentCount = 128
-	recentBytes = 8 << 20
-)
-
-// recentEntries is a log whose latest entries are in memory. The library's LogCache limits only the
-// number of entries: 128 of the largest take 8 GB.
-type recentEntries struct {
-	raft.LogStore
-
-	mu          sync.RWMutex // guards what follows
-	entries     [recentCount]*raft.Log
-	first, next uint64 // the indexes in [first, next) are cached
-	bytes       int    // of their data
-}
-
-var (
-	_ raft.LogStore          = (*recentEntries)(nil)
-	_ raft.MonotonicLogStore = (*recentEntries)(nil)
-)
-
-// IsMonotonic is the inner log's.
-func (r *recentEntries) IsMonotonic() bool {
-	m, ok := r.LogStore.(raft.MonotonicLogStore)
-	return ok && m.IsMonotonic()
-}
-
-// GetLog reads an entry.
-func (r *recentEntries) GetLog(index uint64, e *raft.Log) error {
-	r.mu.RLock()
-	if r.first <= index && index < r.next {
-		*e = *r.entries[index%recentCount]
-		r.mu.RUnlock()
-		return nil
-	}
-	r.mu.RUnlock()
-	return r.LogStore.GetLog(index, e)
-}
-
-// StoreLog stores one entry.
-func (r *recentEntries) StoreLog(e *raft.Log) error { return r.StoreLogs([]*raft.Log{e}) }
-
-// StoreLogs stores entries, and remembers them.
-func (r *recentEntries) StoreLogs(entries []*raft.Log) error {
-	if err := r.LogStore.StoreLogs(entries); err != nil {
-		return err
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, e := range entries {
-		if e.Index != r.next {
-			r.forget(r.next)
-			r.first, r.next = e.Index, e.Index
-		}
-		r.forget(r.next + 1 - min(r.next+1, recentCount))
-		r.entries[e.Index%recentCount] = e
-		r.bytes += len(e.Data)
-		r.next++
-		for r.bytes > recentBytes {
-			r.forget(r.first + 1)
-		}
-	}
-	return nil
-}
-
-// forget drops the cached entries below an index. r.mu is held.
-func (r *recentEntries) forget(before uint64) {
-	for ; r.first < before; r.first++ {
-		e := &r.entries[r.first%recentCount]
-		r.bytes -= len((*e).Data)
-		*e = nil
-	}
-}
-
-// DeleteRange deletes entries, and empties the cache.
-func (r *recentEntries) DeleteRange(from, to uint64) error {
-	r.mu.Lock()
-	r.forget(r.next)
-	r.mu.Unlock()
-	return r.LogStore.DeleteRange(from, to)
 }
 
 // logStore wraps the log on disk: it handles errors, limits truncation and defers syncs.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -231,6 +232,29 @@ func TestRecentEntries(t *testing.T) {
 	put(402, 402, 4, 1)
 	check(401, 401, 3, recentBytes+1)
 	check(402, 402, 4, 1)
+}
+
+// A large entry is not read from the disk while it is the last one, or in memory anyway. One that
+// was deleted is not found.
+func TestLargeEntriesAreNotReadAgain(t *testing.T) {
+	store, err := memstore.New().OpenGroup("g", persistence.GroupOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	reads := 0
+	log := &recentEntries{LogStore: hookedLog{store.Log, func(uint64) { reads++ }}}
+	first := &raft.Log{Index: 1, Data: make([]byte, recentBytes+1)}
+	err = log.StoreLogs([]*raft.Log{first, {Index: 2, Data: first.Data}})
+	runtime.GC()
+	var e raft.Log
+	if err := errors.Join(err, log.GetLog(1, &e), log.GetLog(2, &e)); err != nil || reads > 0 {
+		t.Errorf("%d reads: %v", reads, err)
+	}
+	if err := log.DeleteRange(1, 2); err != nil || log.GetLog(1, &e) == nil ||
+		log.GetLog(2, &e) == nil {
+		t.Errorf("a deleted entry is found: %v", err)
+	}
+	runtime.KeepAlive(first)
 }
 
 // The last data member that knows everything dies while the other lags: the

@@ -298,6 +298,7 @@ func (l hookedLog) GetLog(index uint64, e *raft.Log) error {
 // later leaders would take its log for theirs.
 func TestFormerLeaderSendsNoMixOfTwoLogs(t *testing.T) {
 	inBubble(t, "a b c d e", func(t *testing.T, g *trio) {
+		g.exposed = hazardRereads
 		var slow atomic.Uint64
 		held, release := context.WithCancel(t.Context())
 		defer release()

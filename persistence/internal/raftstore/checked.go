@@ -10,19 +10,23 @@ import (
 	"github.com/redoubtdb/redoubt/persistence/internal/disk"
 )
 
-// CheckedLog adds checksums to the entries of a log engine. The engines do not check what they
-// read: bolt has no checksums, and the WAL verifies only its last append. So each entry is encoded
-// with a checksum and given to the engine as the Data of an outer entry.
+// CheckedLog is a log whose entries have checksums (entry.go), and which knows their sizes. The
+// libraries do not check what they read: bolt has no checksums, and raft-wal verifies only its last
+// append.
 type CheckedLog struct {
 	Engine
-	wrapper *wrapper
+	wrapper *wrapper // nil if the engine encodes the entries itself
 	sizes   *logSizes
 }
 
-// NewCheckedLog wraps a log that frees disk space in units of piece bytes. The salt is stored
-// as the Term of each outer entry.
-func NewCheckedLog(l Engine, piece int, salt uint64) CheckedLog {
-	return CheckedLog{l, &wrapper{salt: salt}, &logSizes{piece: uint64(piece)}}
+// NewCheckedLog wraps an engine that knows no checksums. It is given each encoded entry as the Data
+// of an outer entry.
+func NewCheckedLog(l Engine) CheckedLog { return CheckedLog{l, &wrapper{}, &logSizes{}} }
+
+// NewSelfCheckedLog wraps an engine that encodes the entries itself, and frees disk space in units
+// of piece bytes.
+func NewSelfCheckedLog(l Engine, piece int) CheckedLog {
+	return CheckedLog{l, nil, &logSizes{piece: uint64(piece)}}
 }
 
 // StoreLog stores one entry.
@@ -44,8 +48,6 @@ func (l CheckedLog) store(entries []*raft.Log, store func([]*raft.Log) error) er
 
 // wrapper builds the outer entries that the engine stores.
 type wrapper struct {
-	salt uint64 // stored as the Term of each outer entry: see wal/log_end.go
-
 	mu  sync.Mutex
 	buf []byte // guarded by mu; the encoded entries; reused, since engines copy them
 }
@@ -55,6 +57,9 @@ const wrapperKeepBytes = 1 << 20
 
 // wrap calls store with wrapped entries, which are valid until it returns.
 func (w *wrapper) wrap(entries []*raft.Log, store func([]*raft.Log) error) error {
+	if w == nil {
+		return store(entries)
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := make([]*raft.Log, len(entries))
@@ -62,7 +67,7 @@ func (w *wrapper) wrap(entries []*raft.Log, store func([]*raft.Log) error) error
 	for i, e := range entries {
 		start := len(b)
 		b = AppendEntry(b, e)
-		out[i] = &raft.Log{Index: e.Index, Term: w.salt, Data: b[start:]}
+		out[i] = &raft.Log{Index: e.Index, Data: b[start:]}
 	}
 	w.buf = nil
 	if cap(b) <= wrapperKeepBytes {
@@ -79,6 +84,9 @@ func (l CheckedLog) GetLog(index uint64, e *raft.Log) (err error) {
 			err = fmt.Errorf("%w: %v", ErrEntryDamaged, r)
 		}
 	}()
+	if l.wrapper == nil {
+		return l.Engine.GetLog(index, e)
+	}
 	var wrapped raft.Log
 	if err := l.Engine.GetLog(index, &wrapped); err != nil {
 		return err

@@ -4,11 +4,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/redoubtdb/redoubt/persistence/internal/disk"
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // An entry's bytes:
@@ -28,8 +28,14 @@ var ErrEntryDamaged = errors.New("log entry is damaged")
 
 // AppendEntry appends an entry's bytes.
 func AppendEntry(b []byte, e *raft.Log) []byte {
+	b = AppendEntryHead(long.Grow(b, int(EntrySize(e))), e)
+	return AppendEntryEnd(long.Append(b, e.Data), e)
+}
+
+// AppendEntryHead appends the bytes of an entry that come before its Data.
+func AppendEntryHead(b []byte, e *raft.Log) []byte {
 	start := len(b)
-	b = append(slices.Grow(b, entryFixedBytes+len(e.Data)+len(e.Extensions)), 0, 0, 0, 0)
+	b = append(b, 0, 0, 0, 0)
 	b = binary.LittleEndian.AppendUint64(b, e.Index)
 	b = binary.LittleEndian.AppendUint64(b, e.Term)
 	b = append(b, byte(e.Type))
@@ -38,15 +44,19 @@ func AppendEntry(b []byte, e *raft.Log) []byte {
 		appended = e.AppendedAt.UnixNano()
 	}
 	b = binary.LittleEndian.AppendUint64(b, uint64(appended))
-	for _, part := range [][]byte{e.Data, e.Extensions} {
-		b = binary.LittleEndian.AppendUint32(b, uint32(len(part)))
-		b = append(b, part...)
-	}
-	binary.LittleEndian.PutUint32(b[start:], disk.Checksum(b[start+4:]))
+	b = binary.LittleEndian.AppendUint32(b, uint32(len(e.Data)))
+	sum := disk.UpdateChecksum(disk.Checksum(b[start+4:]), e.Data)
+	sum = disk.UpdateChecksum(sum, AppendEntryEnd(b[len(b):], e))
+	binary.LittleEndian.PutUint32(b[start:], sum)
 	return b
 }
 
-// DecodeEntry checks what AppendEntry wrote, and sets e to a copy of it.
+// AppendEntryEnd appends the bytes of an entry that come after its Data.
+func AppendEntryEnd(b []byte, e *raft.Log) []byte {
+	return append(binary.LittleEndian.AppendUint32(b, uint32(len(e.Extensions))), e.Extensions...)
+}
+
+// DecodeEntry checks what AppendEntry wrote, and sets e to it. e refers to b.
 func DecodeEntry(b []byte, e *raft.Log) error {
 	if len(b) < entryFixedBytes || binary.LittleEndian.Uint32(b) != disk.Checksum(b[4:]) {
 		return ErrEntryDamaged
@@ -69,7 +79,7 @@ func DecodeEntry(b []byte, e *raft.Log) error {
 	return nil
 }
 
-// cutPart returns a copy of the length-prefixed field at the start of b, and the bytes after it.
+// cutPart returns the length-prefixed field at the start of b, and the bytes after it.
 func cutPart(b []byte) (part, rest []byte, ok bool) {
 	if len(b) < 4 {
 		return nil, nil, false
@@ -82,7 +92,7 @@ func cutPart(b []byte) (part, rest []byte, ok bool) {
 	if n == 0 {
 		return nil, b, true
 	}
-	return append([]byte(nil), b[:n]...), b[n:], true
+	return b[:n:n], b[n:], true
 }
 
 // EntryError is an error about one entry.
