@@ -104,6 +104,8 @@ func modes() []mode {
 			summary: "resident bytes a key, of strings and of small collections"},
 		{name: "restart", run: (*bench).restart,
 			summary: "time until keys are served again, from the log and from a snapshot"},
+		{name: "scale", run: (*bench).scaling, noRedis: true,
+			summary: "time and memory to load, save, restart and copy, at one and ten times the keys"},
 		{name: "failover", run: (*bench).failover,
 			summary: "how long writes stop when a master goes, and whether any are lost"},
 		{name: "rebalance", run: (*bench).rebalance,

@@ -135,11 +135,8 @@ func (v *servers) resident(ctx context.Context) ([]int64, error) {
 			if err := pause(ctx, calmInterval); err != nil {
 				return nil, err
 			}
-			text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", v.Pid(i)))
-			if err == nil {
-				sizes[i], err = parseStatus(string(text))
-			}
-			if err != nil {
+			var err error
+			if sizes[i], err = statusBytes(v.Pid(i), "VmRSS"); err != nil {
 				return nil, fmt.Errorf("memory of node %d: %w", i, err)
 			}
 			if max(sizes[i]-reference, reference-sizes[i]) > sizes[i]/100 {
@@ -150,10 +147,18 @@ func (v *servers) resident(ctx context.Context) ([]int64, error) {
 	return sizes, nil
 }
 
-// parseStatus reads VmRSS of /proc/PID/status, in bytes.
-func parseStatus(text string) (int64, error) {
+// statusBytes reads a field of /proc/PID/status, in bytes.
+func statusBytes(pid int, field string) (int64, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return 0, err
+	}
+	return parseStatus(string(text), field)
+}
+
+func parseStatus(text, field string) (int64, error) {
 	var kB int64
-	_, rest, _ := strings.Cut(text, "\nVmRSS:")
+	_, rest, _ := strings.Cut(text, "\n"+field+":")
 	_, err := fmt.Sscanf(rest, "%d kB", &kB)
 	return kB << 10, err
 }

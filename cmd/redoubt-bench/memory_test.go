@@ -9,11 +9,12 @@ import (
 
 func TestParseStatus(t *testing.T) {
 	const head = "Name:\tredis-server\nVmHWM:\t   2048 kB\n"
-	if got, err := parseStatus(head + "VmRSS:\t    100 kB\n"); got != 100<<10 || err != nil {
+	got, err := parseStatus(head+"VmRSS:\t    100 kB\n", "VmRSS")
+	if got != 100<<10 || err != nil {
 		t.Errorf("%d bytes, %v", got, err)
 	}
 	for _, text := range []string{head, head + "VmRSS:\tmuch kB\n"} {
-		if got, err := parseStatus(text); err == nil {
+		if got, err := parseStatus(text, "VmRSS"); err == nil {
 			t.Errorf("%q passes for %d bytes", text, got)
 		}
 	}
