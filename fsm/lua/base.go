@@ -301,5 +301,5 @@ func (s *state) load(L *glua.LState, source, name string) int {
 		s.run.loaded = map[string]*chunk{}
 	}
 	s.run.loaded[c.key] = c
-	return push(L, s.instantiate(L, c, s.globals))
+	return push(L, c.function(s.globals))
 }

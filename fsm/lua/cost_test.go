@@ -73,3 +73,27 @@ func TestNextFindsKeysThatReturn(t *testing.T) {
 		}
 	}
 }
+
+// gopher-lua's compiler takes 20 KB for each function, so a script is not wrapped in a second one.
+func TestShortScriptIsCompiledAsOneFunction(t *testing.T) {
+	const scripts = 100
+	h := newHost(t)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for i := range scripts {
+		if err := h.engine.Compile(fmt.Appendf(nil, "return ARGV[1] .. %d", i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	runtime.ReadMemStats(&after)
+	if n := (after.TotalAlloc - before.TotalAlloc) / scripts; n > 32<<10 {
+		t.Errorf("a script takes %d bytes to compile", n)
+	}
+}
+
+func TestGuardsAreOutOfReach(t *testing.T) {
+	got := newHost(t).eval(`return {type('@store'), type('\27@store'), ('@concat') .. 1}`)
+	if want := "*3\r\n" + bulk("string") + bulk("string") + bulk("@concat1"); got != want {
+		t.Errorf("got %q", got)
+	}
+}

@@ -111,9 +111,6 @@ type chunk struct {
 	sites []syntax.Site
 }
 
-// keyMark begins a key. No script can write a message that begins so by accident.
-const keyMark = "\x1b"
-
 // Compile checks a script as EVAL would. The text of the error is the reply.
 func (e *Engine) Compile(script []byte) error {
 	_, err := e.compile(script)
@@ -170,7 +167,7 @@ func newChunk(source, name string, fields syntax.Fields) (c *chunk, err error) {
 		return nil, err
 	}
 	shown := syntax.ChunkName(name)
-	c = &chunk{name: name, shown: shown, key: keyMark + digest(name+source), sites: parsed.Sites}
+	c = &chunk{name: name, shown: shown, key: parsed.Key, sites: parsed.Sites}
 	defer func() { // nearly all errors are about a function that needs too many registers
 		if recover() != nil || err != nil || overflows(c.proto) {
 			c, err = nil, &syntax.Error{Chunk: shown, Line: 1, Text: syntax.TooComplex}
@@ -179,6 +176,10 @@ func newChunk(source, name string, fields syntax.Fields) (c *chunk, err error) {
 	if c.proto, err = glua.Compile(parsed.Main, c.key); err == nil {
 		clip(c.proto)
 		addRegister(c.proto)
+		linkGuards(c.proto, c.key)
+		if c.proto.IsVarArg &^= glua.VarArgNeedsArg; !parsed.Varargs { // a chunk has no table arg
+			c.proto.IsVarArg = 0
+		}
 	}
 	return c, err
 }

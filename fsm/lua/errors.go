@@ -120,7 +120,7 @@ func attempt(action string, site syntax.Site, i int, kind string) string {
 // number of a site; all others stay as they are.
 func (s *state) translate(text string) string {
 	const longest = 1024 // a longer one is forged, and its words would take eight times its size
-	if !strings.HasPrefix(text, keyMark) || len(text) > longest {
+	if !strings.HasPrefix(text, syntax.KeyMark) || len(text) > longest {
 		return text
 	}
 	key, rest, _ := strings.Cut(text, ":")

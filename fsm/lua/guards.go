@@ -14,6 +14,53 @@ import (
 // the guards that package syntax puts into programs, and metatables for the types that have none in
 // Lua.
 
+// guardNamed returns a guard as a method of the state that calls it: compiled code is shared.
+func guardNamed(name string) func(*state, *glua.LState) int {
+	switch name {
+	case syntax.GuardConcat:
+		return (*state).guardConcat
+	case syntax.GuardStore:
+		return (*state).guardStore
+	case syntax.GuardKey:
+		return (*state).guardKey
+	case syntax.GuardTable:
+		return (*state).guardTable
+	case syntax.GuardItems:
+		return (*state).guardItems
+	case syntax.GuardNumber:
+		return (*state).guardNumber
+	case syntax.GuardModulo:
+		return (*state).guardModulo
+	case syntax.GuardGlobal:
+		return (*state).refuseStore
+	}
+	panic("lua: unknown guard " + name)
+}
+
+// linkGuards puts the guards in place of the constants that stand for them: see syntax.Chunk.
+func linkGuards(p *glua.FunctionProto, key string) {
+	for i, constant := range p.Constants {
+		text, _ := constant.(glua.LString)
+		if name, ok := strings.CutPrefix(string(text), key); ok {
+			guard := guardNamed(name)
+			p.Constants[i] = &glua.LFunction{IsG: true, GFunction: func(L *glua.LState) int {
+				return guard(L.Context().(*watch).state, L)
+			}}
+		}
+	}
+	for _, inner := range p.FunctionPrototypes {
+		linkGuards(inner, key)
+	}
+}
+
+// refuseStore is the store into a locked table, or into a global.
+func (s *state) refuseStore(L *glua.LState) int {
+	s.fail(L, errReadOnlyTable)
+	return 0
+}
+
+func (s *state) guardModulo(L *glua.LState) int { return s.calculate(L, "__mod", modulo) }
+
 // guardNumber converts a bound or step of a for loop to a number. Argument 2 names it in the error.
 func (s *state) guardNumber(L *glua.LState) int {
 	n, ok := toNumber(L.Get(1))
@@ -197,7 +244,7 @@ func (s *state) misuse() *glua.LTable {
 		return push(L, glua.LNumber(-n))
 	})
 	for event, f := range calculations() {
-		set(event, s.arithmetic(event, f))
+		set(event, func(L *glua.LState) int { return s.calculate(L, event, f) })
 	}
 	return mt
 }
@@ -216,28 +263,26 @@ func calculations() map[string]func(a, b float64) float64 {
 // conversion keeps the compiler from fusing the product with the difference.
 func modulo(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }
 
-// arithmetic returns the function of an event, which takes numbers, strings and metamethods.
-func (s *state) arithmetic(event string, f func(a, b float64) float64) glua.LGFunction {
-	return func(L *glua.LState) int {
-		left, right := L.Get(1), L.Get(2)
-		a, okA := toNumber(left)
-		b, okB := toNumber(right)
-		if okA && okB {
-			return push(L, glua.LNumber(f(a, b)))
-		}
-		for _, v := range []glua.LValue{left, right} {
-			if t, ok := v.(*glua.LTable); ok {
-				if fn, ok := L.GetMetaField(t, event).(*glua.LFunction); ok {
-					return push(L, s.invoke(L, fn, left, right))
-				}
+// calculate does the arithmetic of an event on numbers, strings and tables with metamethods.
+func (s *state) calculate(L *glua.LState, event string, f func(a, b float64) float64) int {
+	left, right := L.Get(1), L.Get(2)
+	a, okA := toNumber(left)
+	b, okB := toNumber(right)
+	if okA && okB {
+		return push(L, glua.LNumber(f(a, b)))
+	}
+	for _, v := range []glua.LValue{left, right} {
+		if t, ok := v.(*glua.LTable); ok {
+			if fn, ok := L.GetMetaField(t, event).(*glua.LFunction); ok {
+				return push(L, s.invoke(L, fn, left, right))
 			}
 		}
-		if okA {
-			s.badOperand(L, "perform arithmetic on", 1, right)
-		}
-		s.badOperand(L, "perform arithmetic on", 0, left)
-		return 0
 	}
+	if okA {
+		s.badOperand(L, "perform arithmetic on", 1, right)
+	}
+	s.badOperand(L, "perform arithmetic on", 0, left)
+	return 0
 }
 
 // formatNumber prints a number as C's "%.<digits>g".

@@ -70,7 +70,7 @@ func (s *state) register(L *glua.LState) *registration {
 	visible := s.libraryGlobals.Metatable.(*glua.LTable)
 	visible.RawSetString("__index", s.libraryAPI)
 	defer visible.RawSetString("__index", s.globals)
-	L.Push(s.instantiate(L, s.run.chunk, s.libraryGlobals))
+	L.Push(s.run.chunk.function(s.libraryGlobals))
 	L.Call(0, 0)
 	s.run.registering = nil
 	return reg
@@ -108,9 +108,6 @@ type survey struct {
 func (s *state) newSurvey(L *glua.LState, in *instance) *survey {
 	w := &survey{s: s, L: L, in: in, seen: map[glua.LValue]bool{},
 		assigns: map[*glua.FunctionProto]bool{}}
-	for _, guard := range s.guards {
-		w.seen[guard] = true
-	}
 	api := s.real(s.libraryAPI.RawGetString("redis").(*glua.LTable))
 	for _, t := range []*glua.LTable{api, s.texts} {
 		t.ForEach(func(_, v glua.LValue) { w.seen[v] = true })

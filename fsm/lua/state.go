@@ -35,7 +35,6 @@ type state struct {
 	L       *glua.LState
 	globals *glua.LTable
 	start   *glua.LFunction // runs the program
-	guards  []glua.LValue   // the arguments of a chunk, see syntax.Guards
 	shield  *glua.LFunction
 	shields []*glua.LState // threads for pcall, by depth
 	watch   *watch
@@ -88,6 +87,7 @@ func newState(e *Engine, user string) *state {
 		reals: map[*glua.LTable]*glua.LTable{}, instances: map[string]*instance{},
 		null: &glua.LUserData{Metatable: glua.LNil}, allocs: newAllocMeter(),
 	}
+	s.watch.state = s
 	s.L = glua.NewState(glua.Options{
 		SkipOpenLibs: true, CallStackSize: maxThreadCalls, // scripts run on other threads
 		RegistrySize: startRegisters, RegistryGrowStep: growRegisters,
@@ -100,12 +100,6 @@ func newState(e *Engine, user string) *state {
 	s.openLibraries()
 	s.openMetatables()
 	s.openFunctions()
-	s.guards = []glua.LValue{ // as syntax.Guards lists them
-		s.L.NewFunction(s.guardConcat), s.L.NewFunction(s.guardStore),
-		s.L.NewFunction(s.guardKey), s.L.NewFunction(s.guardTable), s.L.NewFunction(s.guardItems),
-		s.L.NewFunction(s.guardNumber), s.L.NewFunction(s.arithmetic("__mod", modulo)),
-		s.globals.RawGetString("_G"),
-	}
 	s.L.SetContext(s.watch) // last: it works only during a run
 	return s
 }
@@ -139,7 +133,7 @@ func (s *state) begin(L *glua.LState) int {
 	}
 	s.globals.RawSetString("KEYS", s.strings(p.call.keys))
 	s.globals.RawSetString("ARGV", s.strings(p.call.args))
-	L.Push(s.instantiate(L, p.chunk, s.globals))
+	L.Push(p.chunk.function(s.globals))
 	L.Call(0, 1)
 	return 1
 }
@@ -175,18 +169,9 @@ func (s *state) end() (intact bool) {
 	return intact
 }
 
-// instantiate returns the program of a chunk as a function that sees these globals.
-func (s *state) instantiate(L *glua.LState, c *chunk, globals *glua.LTable) glua.LValue {
-	main := L.NewFunctionFromProto(c.proto)
-	main.Env = globals
-	L.Push(main)
-	for _, g := range s.guards {
-		L.Push(g)
-	}
-	L.Call(len(s.guards), 1)
-	fn := L.Get(-1)
-	L.Pop(1)
-	return fn
+// function returns the program of a chunk as a function that sees these globals.
+func (c *chunk) function(globals *glua.LTable) *glua.LFunction {
+	return &glua.LFunction{Env: globals, Proto: c.proto}
 }
 
 const errNested = glua.LString("C stack overflow")
@@ -359,10 +344,7 @@ const errReadOnlyTable = "Attempt to modify a readonly table"
 func (s *state) locked(t *glua.LTable) *glua.LTable {
 	proxy, mt := s.L.CreateTable(0, 0), s.L.CreateTable(0, 2)
 	mt.RawSetString("__index", t)
-	mt.RawSetString("__newindex", s.L.NewFunction(func(L *glua.LState) int {
-		s.fail(L, errReadOnlyTable)
-		return 0
-	}))
+	mt.RawSetString("__newindex", s.L.NewFunction(s.refuseStore))
 	proxy.Metatable = mt
 	s.reals[proxy] = t
 	return proxy

@@ -21,7 +21,8 @@ import (
 // The garbage of one script raises the starting size for the next. The collector's pacing bounds
 // that, unless a collection has met a large script and raised the heap goal: see [watch.large].
 type watch struct {
-	context.Context // supplies the methods that watch does not override
+	context.Context        // supplies the methods that watch does not override
+	state           *state // that it watches: guards find it so
 	stopped         *atomic.Bool
 	why             string        // why the run must end; empty while it may go on
 	ended           chan struct{} // always closed; Done returns it to end the run

@@ -182,7 +182,7 @@ func boolean(e ast.Expr, site int) ast.Expr {
 func (p *parser) concat(left, right ast.Expr) ast.Expr {
 	operands := []ast.Expr{left, single(right)}
 	if call, ok := right.(*ast.FuncCallExpr); ok && len(call.Args) < maxConcat {
-		if fn, ok := call.Func.(*ast.IdentExpr); ok && fn.Value == GuardConcat {
+		if fn, ok := call.Func.(*ast.StringExpr); ok && fn.Value == p.key+GuardConcat {
 			operands = append([]ast.Expr{left}, call.Args...)
 			p.sites[call.Line()].Names = nil // that call is gone, but its site stays in the chunk
 		}
@@ -376,7 +376,7 @@ func (p *parser) function(line int, method bool) *ast.FunctionExpr {
 	if params.HasVargs {
 		p.declare("arg")
 	}
-	body := p.block()
+	body := p.body()
 	p.expectMatch("end", "function", line)
 	p.fn = outer
 	return at(&ast.FunctionExpr{ParList: params, Stmts: body}, p.site(line))

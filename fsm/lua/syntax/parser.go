@@ -5,7 +5,7 @@
 // language (goto, and octal numbers by accident), and it sets no limit to nesting. This one gives
 // Lua's error texts, knows the names of the operands for the errors of the running program (see
 // [Site]), and puts calls of the sandbox where one instruction could take any memory (see
-// [Guards]).
+// [GuardConcat] and its neighbours).
 //
 // What gopher-lua's compiler is known to get wrong never reaches it:
 //
@@ -24,6 +24,8 @@
 package syntax
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
@@ -58,10 +60,13 @@ const TooComplex = "function or expression too complex"
 
 // Chunk is a parsed program.
 type Chunk struct {
-	// Main is what gopher-lua compiles: called with the guards as arguments, it returns the program
-	// as a function.
-	Main  []ast.Stmt
-	Sites []Site
+	// Key is a digest of the source and its name, so no string in the source begins with it.
+	Key string
+	// Main is what gopher-lua compiles. It calls each guard as a constant string, Key and the
+	// guard's name, which the sandbox replaces in the compiled code.
+	Main    []ast.Stmt
+	Varargs bool // Main uses "..."
+	Sites   []Site
 }
 
 // A Site is a place in the source where an instruction may fail. gopher-lua knows one number for
@@ -78,24 +83,17 @@ type Site struct {
 	Statement bool
 }
 
-// The guards: what the sandbox gives the program. The names cannot be written in Lua.
+// The guards: functions that the sandbox gives the program.
 const (
-	GuardConcat = "@concat"  // (a, b, ...) instead of a .. b
-	GuardStore  = "@store"   // (t, k, v) instead of t[k] = v, unless k is a name
-	GuardKey    = "@key"     // (k, n) in {[k] = v}, whose other indexes end at n; returns a key
-	GuardTable  = "@table"   // (t, n) around a constructor with such a key; returns t
-	GuardItems  = "@items"   // (t, i, ...) stores values from index i on; returns t
-	GuardNumber = "@number"  // (v, what) around the numbers of a for; returns a number
-	GuardModulo = "@modulo"  // (a, b) instead of a % b
-	Globals     = "@globals" // the table of the globals; assignments to it fail
+	GuardConcat = "@concat" // (a, b, ...) instead of a .. b
+	GuardStore  = "@store"  // (t, k, v) instead of t[k] = v, unless k is a name
+	GuardKey    = "@key"    // (k, n) in {[k] = v}, whose other indexes end at n; returns a key
+	GuardTable  = "@table"  // (t, n) around a constructor with such a key; returns t
+	GuardItems  = "@items"  // (t, i, ...) stores values from index i on; returns t
+	GuardNumber = "@number" // (v, what) around the numbers of a for; returns a number
+	GuardModulo = "@modulo" // (a, b) instead of a % b
+	GuardGlobal = "@global" // (v) instead of an assignment to a global; it fails
 )
-
-// Guards lists the guards in the order of Chunk.Main's parameters.
-func Guards() []string {
-	return []string{
-		GuardConcat, GuardStore, GuardKey, GuardTable, GuardItems, GuardNumber, GuardModulo, Globals,
-	}
-}
 
 // Error is returned when the source is not Lua. It reads as Lua's own message.
 type Error struct {
@@ -133,6 +131,7 @@ func ChunkName(name string) string {
 type parser struct {
 	lexer
 	fields    Fields
+	key       string // see Chunk.Key
 	tok       token
 	ahead     *token // the one after tok, if it was needed
 	last      int    // line of the token before tok
@@ -157,8 +156,9 @@ type function struct {
 	locals    []string
 	upvalues  []string
 	constants map[string]struct{}
-	loops     int // open loops
-	blocks    int // so far, with the operators that jump: see countBlock
+	guards    []string // that it calls
+	loops     int      // open loops
+	blocks    int      // so far, with the operators that jump: see countBlock
 }
 
 // Fields says where t.name = v becomes a call of GuardStore, as other stores do everywhere. It is
@@ -176,7 +176,7 @@ const (
 // returns an *Error if the source is not Lua.
 func Parse(source, name string, fields Fields) (chunk *Chunk, err error) {
 	p := &parser{lexer: lexer{name: ChunkName(name), src: source, line: 1},
-		fields: fields, fn: &function{vararg: true}}
+		fields: fields, key: keyOf(source, name), fn: &function{vararg: true}}
 	p.site(0) // gopher-lua's default
 	defer func() {
 		if r := recover(); r != nil {
@@ -189,16 +189,20 @@ func Parse(source, name string, fields Fields) (chunk *Chunk, err error) {
 	}()
 	p.limit(p.fn, len(source), MaxSource, "bytes")
 	p.advance()
-	body := p.block()
+	body := p.body()
 	if p.tok.kind != kindEOF {
 		p.expected(kindEOF)
 	}
-	fn := &ast.FunctionExpr{ParList: &ast.ParList{HasVargs: p.fn.dots, Names: []string{}},
-		Stmts: body}
-	return &Chunk{Sites: p.sites, Main: []ast.Stmt{
-		&ast.LocalAssignStmt{Names: Guards(), Exprs: []ast.Expr{&ast.Comma3Expr{}}},
-		&ast.ReturnStmt{Exprs: []ast.Expr{fn}},
-	}}, nil
+	body = append(body, &ast.ReturnStmt{}) // the compiler's own would be at an arbitrary site
+	return &Chunk{Key: p.key, Main: body, Varargs: p.fn.dots, Sites: p.sites}, nil
+}
+
+// KeyMark begins a key. No script can write a message that begins so by accident.
+const KeyMark = "\x1b"
+
+func keyOf(source, name string) string {
+	sum := sha256.Sum256([]byte(name + source))
+	return KeyMark + hex.EncodeToString(sum[:20])
 }
 
 // site makes a place in the source and returns its number.
@@ -216,8 +220,30 @@ func at[N ast.PositionHolder](node N, site int) N {
 
 // guard makes a call of one of the sandbox's functions.
 func (p *parser) guard(name string, site int, args ...ast.Expr) *ast.FuncCallExpr {
-	p.resolve(name) // the compiler will search all variables for it
-	return at(&ast.FuncCallExpr{Func: ident(name, site), Args: args, AdjustRet: true}, site)
+	if !slices.Contains(p.fn.guards, name) {
+		p.fn.guards = append(p.fn.guards, name)
+	}
+	p.spend(min(len(p.fn.constants), manyConstants)) // the compiler will search them for it
+	fn := at(&ast.StringExpr{Value: p.key + name}, site)
+	return at(&ast.FuncCallExpr{Func: fn, Args: args, AdjustRet: true}, site)
+}
+
+// manyConstants is how many the compiler may pass at each call of a guard.
+const manyConstants = 100
+
+// body reads the block of a function. One with many constants names its guards before all others.
+func (p *parser) body() []ast.Stmt {
+	body := p.block()
+	if len(p.fn.constants) <= manyConstants {
+		return body
+	}
+	var first []ast.Stmt
+	for _, name := range p.fn.guards {
+		first = append(first, &ast.DoBlockStmt{Stmts: []ast.Stmt{&ast.LocalAssignStmt{
+			Names: []string{"@"}, Exprs: []ast.Expr{&ast.StringExpr{Value: p.key + name}},
+		}}})
+	}
+	return append(first, body...)
 }
 
 func ident(name string, site int) ast.Expr { return at(&ast.IdentExpr{Value: name}, site) }

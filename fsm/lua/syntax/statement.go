@@ -322,23 +322,22 @@ func (p *parser) unsafeToLocal(target, value ast.Expr) bool {
 // store makes target = value; the value is already cut to one. A store by a computed key, which may
 // need any memory, and one to a global become calls of the sandbox.
 func (p *parser) store(target, value ast.Expr) ast.Stmt {
-	site, plain := target.Line(), false
-	var table, key ast.Expr
+	site := target.Line()
 	switch t := target.(type) {
 	case *ast.IdentExpr:
-		plain = !p.isGlobal(t.Value)
-		table, key = ident(Globals, site), at(&ast.StringExpr{Value: t.Value}, site)
+		if p.isGlobal(t.Value) {
+			return at(&ast.FuncCallStmt{Expr: p.guard(GuardGlobal, site, value)}, site)
+		}
 	case *ast.AttrGetExpr:
 		_, named := t.Key.(*ast.StringExpr)
 		guarded := p.fields == GuardAllFields || p.fields == GuardInnerFields && p.fn.parent != nil
 		// gopher-lua would take a constant for a register.
-		plain = named && !guarded && !isConstant(t.Object)
-		table, key = single(t.Object), single(t.Key)
+		if !named || guarded || isConstant(t.Object) {
+			call := p.guard(GuardStore, site, single(t.Object), single(t.Key), value)
+			return at(&ast.FuncCallStmt{Expr: call}, site)
+		}
 	}
-	if plain {
-		return at(&ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{value}}, site)
-	}
-	return at(&ast.FuncCallStmt{Expr: p.guard(GuardStore, site, table, key, value)}, site)
+	return at(&ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{value}}, site)
 }
 
 // manyStores evaluates the targets' parts, then the values, and stores from the last to the first,
