@@ -10,7 +10,6 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
-	"github.com/redoubtdb/redoubt/resp/server/measure"
 	"github.com/redoubtdb/redoubt/resp/server/scripts"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -116,31 +115,51 @@ func fcallCommands(own scriptSpecs) []front {
 	}
 }
 
-// scriptCalls returns the callback for the commands that one script calls. It counts each command
-// and shows it to the monitors. demoted is call.demoted.
-func (s *Server) scriptCalls(demoted bool) func(fsm.Called) {
-	var last, known *command.Spec
-	var count measure.Latest
-	return func(c fsm.Called) {
-		if c.Refused {
-			s.countRefused(c, demoted)
-			return
+// scriptCalls receives the commands that scripts call. It counts each and shows it to the monitors.
+type scriptCalls struct {
+	usual, demoted func(fsm.Called) // by call.demoted
+	// known has the frontend's spec for each of the state machine's.
+	known map[*command.Spec]*command.Spec
+}
+
+func (s *Server) newScriptCalls(data []*command.Spec) scriptCalls {
+	known := map[*command.Spec]*command.Spec{}
+	for _, container := range data {
+		for _, spec := range append([]*command.Spec{container}, container.Subs...) {
+			known[spec] = s.table.Find([]byte(spec.Name))
 		}
-		if last != c.Spec {
-			last, known = c.Spec, s.table.Find([]byte(c.Spec.Name)) // the frontend's spec
+	}
+	return scriptCalls{
+		usual:   func(c fsm.Called) { s.countCalled(c, false) },
+		demoted: func(c fsm.Called) { s.countCalled(c, true) },
+		known:   known,
+	}
+}
+
+// of returns fsm.Op.Calls for a script.
+func (calls *scriptCalls) of(q *call) func(fsm.Called) {
+	if q.demoted {
+		return calls.demoted
+	}
+	return calls.usual
+}
+
+func (s *Server) countCalled(c fsm.Called, demoted bool) {
+	if c.Refused {
+		s.countRefused(c, demoted)
+		return
+	}
+	s.stats.Commands.Add(1)
+	if known := s.scriptCalls.known[c.Spec]; known != nil {
+		stat := s.history.Stat(nil, known)
+		stat.Calls.Add(1)
+		if len(c.Reply) > 0 && c.Reply[0] == '-' {
+			stat.Failed.Add(1)
+			s.history.Failed(string(c.Reply[1:]))
 		}
-		s.stats.Commands.Add(1)
-		if known != nil {
-			stat := s.history.Stat(&count, known)
-			stat.Calls.Add(1)
-			if len(c.Reply) > 0 && c.Reply[0] == '-' {
-				stat.Failed.Add(1)
-				s.history.Failed(string(c.Reply[1:]))
-			}
-		}
-		if s.monitors.active.Load() {
-			s.monitors.showCalled(c)
-		}
+	}
+	if s.monitors.active.Load() {
+		s.monitors.showCalled(c)
 	}
 }
 

@@ -112,6 +112,7 @@ type Server struct {
 	checks           []check
 	standaloneChecks []check
 	scripts          *scripts.Handler
+	scriptCalls      scriptCalls
 	scriptsDebug     atomic.Bool // see DEBUG SET-DISABLE-DENY-SCRIPTS
 	pause            pause
 	reserved         atomic.Pointer[reservation] // nil: no long write keeps others from its keys
@@ -202,6 +203,7 @@ func New(d Deps) (*Server, error) {
 	if err := s.buildTable(d.Specs); err != nil {
 		return nil, fmt.Errorf("server: command table: %w", err)
 	}
+	s.scriptCalls = s.newScriptCalls(d.Specs)
 	if err := s.sentinel.init(s, d.CutOff); err != nil {
 		return nil, fmt.Errorf("server: commands of the Sentinel port: %w", err)
 	}
