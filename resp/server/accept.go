@@ -208,6 +208,7 @@ func (s *Server) register(nc net.Conn, kind portKind) *Conn {
 }
 
 func (s *Server) forget(c *Conn) {
+	c.blocking.show(false)
 	s.clients.mu.Lock()
 	delete(s.clients.conns, c.id)
 	s.clients.mu.Unlock()

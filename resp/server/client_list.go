@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -147,35 +148,24 @@ func (s *shared) class() int {
 	return 0
 }
 
-// allClients returns the connections, oldest first.
+// allClients returns the connections, in no order. Nothing that clients send as they connect may
+// call it, or a storm of them takes quadratic time.
 func (s *Server) allClients() []*Conn {
 	s.clients.mu.Lock()
 	defer s.clients.mu.Unlock()
-	all := make([]*Conn, 0, len(s.clients.conns))
-	for _, c := range s.clients.conns {
-		all = append(all, c)
-	}
-	slices.SortFunc(all, func(a, b *Conn) int { return cmp.Compare(a.id, b.id) })
-	return all
+	return slices.AppendSeq(make([]*Conn, 0, len(s.clients.conns)), maps.Values(s.clients.conns))
+}
+
+// oldestFirst sorts clients, and returns them.
+func oldestFirst(clients []*Conn) []*Conn {
+	slices.SortFunc(clients, func(a, b *Conn) int { return cmp.Compare(a.id, b.id) })
+	return clients
 }
 
 func (s *Server) client(id int64) *Conn {
 	s.clients.mu.Lock()
 	defer s.clients.mu.Unlock()
 	return s.clients.conns[id]
-}
-
-// waitingClients returns the number of blocked clients, and the largest pending output of any
-// client in bytes.
-func (s *Server) waitingClients() (blocked int, unsent int64) {
-	for _, c := range s.allClients() {
-		if c.shared.has(flagBlocked) {
-			blocked++
-		}
-		_, bytes := c.box.waiting()
-		unsent = max(unsent, bytes)
-	}
-	return blocked, unsent
 }
 
 func clientInfo(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
@@ -207,9 +197,9 @@ func (s *Server) selectClients(self *Conn, options [][]byte) (clients []*Conn, t
 	if text = f.parse(s, options); text != "" {
 		return nil, text
 	}
-	return slices.DeleteFunc(s.allClients(), func(c *Conn) bool {
+	return oldestFirst(slices.DeleteFunc(s.allClients(), func(c *Conn) bool {
 		return c.dismissed() || !f.fits(c, self)
-	}), ""
+	})), ""
 }
 
 // clientsByID returns the clients with the given ids. It drops duplicates, which would let a small

@@ -59,7 +59,7 @@ func (s *Server) Info() *info.Data {
 		Percentiles: s.percentiles, HotWindow: s.history.Hot.LastWindow(),
 		Persistence: s.inspect.Persistence(), Role: s.cluster.Role, Groups: s.inspect.Groups,
 		MetaLeader: s.topology.MetaLeader(), Forwarding: s.proxyStats,
-		Waiting: s.waitingClients, Times: s.history.Times,
+		Blocked: s.blocked.Load(), MostUnsent: s.backlogs.largest, Times: s.history.Times,
 	}
 	d.Loading = s.loads(false)
 	d.Channels.Plain, d.Channels.Patterns, d.Channels.Sharded = s.hub.Sizes()

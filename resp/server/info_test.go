@@ -250,3 +250,42 @@ func TestPurges(t *testing.T) {
 		}
 	})
 }
+
+// Client libraries send INFO as they connect. If it visited the other clients, a storm of
+// connections would take quadratic time. Here it would find one that nobody has counted.
+func TestInfoVisitsNoClients(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c, unseen := f.dial(), f.dial()
+		unseen.do("PING")
+		flags := &f.server.client(2).shared.flags
+		flags.Or(flagBlocked)
+		defer flags.And(^uint32(flagBlocked))
+		if got := c.do("INFO everything"); !strings.Contains(got, "|blocked_clients:0|") {
+			t.Error(got)
+		}
+	})
+}
+
+// INFO shows the output that waits for a client, and a blocked client, until these are gone.
+func TestInfoOfWaitingClients(t *testing.T) {
+	bubble(t, func(t *testing.T, f *fixture) {
+		c, stalled := f.dial(), f.dial()
+		shows := func(unsent, blocked int) {
+			t.Helper()
+			want := fmt.Sprintf("output_buffer:%d|blocked_clients:%d|", unsent, blocked)
+			if got := c.do("INFO clients"); !strings.Contains(got, want) {
+				t.Errorf("%q lacks %q", got, want)
+			}
+		}
+		c.want("+OK|", "CLIENT PAUSE 100000 WRITE")
+		stalled.want("", "SET k v")
+		box := &f.server.client(2).box
+		box.mu.Lock()
+		_ = box.grow(minBacklogBytes)
+		box.mu.Unlock()
+		shows(minBacklogBytes, 1)
+		c.want(":1|", "CLIENT KILL ID 2")
+		synctest.Wait()
+		shows(0, 0)
+	})
+}

@@ -48,6 +48,7 @@ const (
 	maxKeptReplyBytes = 64 << 10 // a larger reply buffer is freed after use
 	maxUnsentBytes    = 1 << 30  // where the configuration sets no limit
 	maxStrangerBytes  = 16 << 10 // the fixed limit for an unauthenticated client
+	minBacklogBytes   = 16 << 10 // INFO shows less pending output as none
 	minStallMilli     = 100      // a blocked write counts as stalled after at least this time
 	maxStallMilli     = 200      // and after at most this time
 	maxPieceBytes     = 64 << 10 // the size of one write of the drainer, so that it sees progress
@@ -244,7 +245,7 @@ func (o *outbox) enqueue(b []byte) error {
 // grow adds n bytes to the pending output. It returns an error at the hard limit, and starts the
 // timer at the soft limit. o.mu is held.
 func (o *outbox) grow(n int64) error {
-	o.unsent += n
+	o.setUnsent(o.unsent + n)
 	o.owner.addMemory(n)
 	limit := o.limit()
 	if uint64(o.unsent) >= hardLimit(limit.Hard) {
@@ -255,6 +256,30 @@ func (o *outbox) grow(n int64) error {
 		o.softTimer = time.AfterFunc(after, o.softLimitOver)
 	}
 	return nil
+}
+
+// setUnsent notes the size of the pending output. o.mu is held.
+func (o *outbox) setUnsent(n int64) {
+	switch was, is := o.unsent >= minBacklogBytes, n >= minBacklogBytes; {
+	case is && !was:
+		o.owner.srv.backlogs.Store(o, nil)
+	case was && !is:
+		o.owner.srv.backlogs.Delete(o)
+	}
+	o.unsent = n
+}
+
+// backlogs has the outboxes with at least minBacklogBytes as its keys, so that INFO need not visit
+// the other clients.
+type backlogs struct{ sync.Map }
+
+// largest returns the most bytes that wait for one client, or 0 if none has a backlog.
+func (b *backlogs) largest() (most int64) {
+	for o := range b.Range {
+		_, size := o.(*outbox).waiting()
+		most = max(most, size)
+	}
+	return most
 }
 
 // limit returns the client-output-buffer-limit of the client's class.
@@ -275,7 +300,7 @@ func (o *outbox) taken(n int64) {
 	o.owner.addMemory(-n)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.unsent -= n
+	o.setUnsent(o.unsent - n)
 	if o.softTimer != nil && uint64(o.unsent) < o.limit().Soft {
 		o.softTimer.Stop()
 		o.softTimer = nil
@@ -401,6 +426,7 @@ func (o *outbox) end() {
 	if done != nil {
 		<-done
 	}
+	o.owner.srv.backlogs.Delete(o)
 }
 
 // stalled reports whether replies are left that the client has not taken.

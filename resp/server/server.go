@@ -162,6 +162,8 @@ type Server struct {
 	strangers atomic.Int64 // when an unauthenticated client was last logged
 	purged    atomic.Int64 // when MEMORY PURGE last did something
 
+	blocked      atomic.Int64 // clients with flagBlocked
+	backlogs     backlogs     // see output.go
 	clientMemory atomic.Int64 // bytes that all clients hold (client_list.go)
 	replyMemory  atomic.Int64 // bytes of long replies that are still being made (replyBudget)
 	evicting     sync.Mutex   // held by the goroutine that runs evict

@@ -96,7 +96,21 @@ func (b *blocking) park(p *parked) {
 
 func (b *blocking) block() {
 	b.active = true
-	b.c.shared.setFlag(flagBlocked, true)
+	b.show(true)
+}
+
+// show tells other connections whether a command of this one waits.
+func (b *blocking) show(blocked bool) {
+	c := b.c
+	if c.shared.has(flagBlocked) == blocked {
+		return
+	}
+	c.shared.setFlag(flagBlocked, blocked)
+	if blocked {
+		c.srv.blocked.Add(1)
+	} else {
+		c.srv.blocked.Add(-1)
+	}
 }
 
 // background is what a command does on another goroutine. It returns a function that writes the
@@ -160,7 +174,7 @@ func (b *blocking) resume() {
 		return
 	}
 	b.active = false
-	c.shared.setFlag(flagBlocked, false)
+	b.show(false)
 	if p == nil {
 		return // the command was postponed, and is parsed again
 	}

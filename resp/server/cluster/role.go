@@ -23,9 +23,9 @@ type Replica struct {
 }
 
 // Role returns this node's role.
-func (h *Handler) Role() Role { return h.view().role(h.node.Data().Replication()) }
+func (h *Handler) Role() Role { return h.glance().role(h.node.Data().Replication()) }
 
-// Master reports whether this node is a master. It takes less time than Role.
+// Master reports whether this node is a master. It allocates less than Role.
 func (h *Handler) Master() bool {
 	v := h.glance()
 	me := v.Node(v.self)

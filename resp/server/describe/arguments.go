@@ -3,6 +3,7 @@ package describe
 import (
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -27,21 +28,17 @@ type argument struct {
 	parts             []argument
 }
 
-// argumentsOf returns the arguments of a command, nil if it has none.
-func argumentsOf(name string) []argument {
-	_, rest, found := strings.Cut(argumentNotes, "\n"+name+" ")
-	if !found {
-		return nil
-	}
-	for end := 0; ; end++ {
-		next := strings.IndexByte(rest[end:], '\n')
-		if end += next; end+1 == len(rest) || rest[end+1] != ' ' {
-			p := argumentParser{rest: rest[:end]}
-			parts, _ := p.list()
-			return parts
+// allArguments returns the arguments of the commands that have any, by name. redis-cli asks for all
+// of them as it connects.
+var allArguments = sync.OnceValue(func() map[string][]argument {
+	all := map[string][]argument{}
+	for line := range strings.Lines(strings.ReplaceAll(argumentNotes, "\n ", " ")) {
+		if name, rest, ok := strings.Cut(strings.TrimSpace(line), " "); ok {
+			all[name], _ = (&argumentParser{rest: rest}).list()
 		}
 	}
-}
+	return all
+})
 
 // argumentParser reads the notation above, which a test compares with Redis.
 type argumentParser struct{ rest string }
@@ -118,7 +115,7 @@ func (a *argument) read(text string) {
 // WriteArguments writes the arguments of a command as COMMAND DOCS shows them, and nothing if it
 // has none.
 func WriteArguments(w *resp.Writer, name string) {
-	if all := argumentsOf(name); all != nil {
+	if all := allArguments()[name]; all != nil {
 		writeArguments(w, all)
 	}
 }

@@ -319,11 +319,11 @@ func writeDocs(w *resp.Writer, spec *command.Spec) {
 	}
 	pair("deprecated_since", spec.DeprecatedSince)
 	pair("replaced_by", spec.ReplacedBy)
-	if changes := historyOf(spec.Name); changes != nil {
+	if changes := allChanges()[spec.Name]; changes != nil {
 		writeHistory(w, changes)
 		fields++
 	}
-	if arguments := argumentsOf(spec.Name); arguments != nil {
+	if arguments := allArguments()[spec.Name]; arguments != nil {
 		w.BulkString("arguments")
 		writeArguments(w, arguments)
 		fields++

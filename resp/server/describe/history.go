@@ -2,6 +2,7 @@ package describe
 
 import (
 	"strings"
+	"sync"
 
 	"github.com/redoubtdb/redoubt/resp"
 )
@@ -9,19 +10,17 @@ import (
 // change is what a version has changed of a command.
 type change struct{ version, text string }
 
-// historyOf returns what COMMAND DOCS says of a command's changes, which stand below: its name,
-// the version, and what it can do since then.
-func historyOf(name string) (changes []change) {
-	_, rest, found := strings.Cut(historyNotes, "\n"+name+" ")
-	for found {
-		var line string
-		line, rest, _ = strings.Cut(rest, "\n")
-		version, text, _ := strings.Cut(line, " ")
-		changes = append(changes, change{version, text})
-		rest, found = strings.CutPrefix(rest, name+" ")
+// allChanges returns what COMMAND DOCS says of the commands' changes, by name. They stand below:
+// the name, the version, and what the command can do since then.
+var allChanges = sync.OnceValue(func() map[string][]change {
+	all := map[string][]change{}
+	for line := range strings.SplitSeq(strings.TrimSpace(historyNotes), "\n") {
+		name, rest, _ := strings.Cut(line, " ")
+		version, text, _ := strings.Cut(rest, " ")
+		all[name] = append(all[name], change{version, text})
 	}
-	return changes
-}
+	return all
+})
 
 func writeHistory(w *resp.Writer, changes []change) {
 	w.BulkString("history")

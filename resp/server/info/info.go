@@ -1,7 +1,7 @@
 // Package info prints INFO from data: the frontend gathers them (Data), Text prints the sections
 // that a client asks for.
 //
-// It queries only the operating system and keeps no state.
+// It queries only the operating system, and keeps only answers that never change.
 package info
 
 import (
@@ -49,9 +49,8 @@ type Data struct {
 	Commands func() map[string]CommandStats // by name
 	Errors   map[string]int64               // replies by error code
 
-	// Waiting returns how many clients have a command that waits, and the most bytes that wait for
-	// one client. It visits all clients.
-	Waiting func() (blocked int, unsent int64)
+	Blocked    int64        // clients with a command that waits
+	MostUnsent func() int64 // the most bytes that wait for one client
 
 	Times       func() map[string]timing.Counts // by command
 	Percentiles func() map[string][]Percentile  // by command
@@ -244,7 +243,12 @@ func sections() []section {
 // text collects "name:value" lines.
 type text struct{ strings.Builder }
 
-func (b *text) put(name string, value any) { fmt.Fprintf(b, "%s:%v\r\n", name, value) }
+func (b *text) put(name string, value any) {
+	b.WriteString(name)
+	b.WriteByte(':')
+	fmt.Fprint(b, value)
+	b.WriteString("\r\n")
+}
 
 // flag puts a yes or no as 1 or 0.
 func (b *text) flag(name string, yes bool) {
@@ -255,10 +259,15 @@ func (b *text) flag(name string, yes bool) {
 	b.put(name, value)
 }
 
+// sectionBytes is about the mean length of a section.
+const sectionBytes = 512
+
 // Text prints the sections that the arguments of INFO name.
 func Text(args [][]byte, d *Data) string {
 	var b text
-	for _, part := range chooseSections(args) {
+	chosen := chooseSections(args)
+	b.Grow(len(chosen) * sectionBytes)
+	for _, part := range chosen {
 		if b.Len() > 0 {
 			b.WriteString("\r\n")
 		}

@@ -25,7 +25,7 @@ func fieldsOf(d *Data, sections ...string) (fields map[string]string, titles []s
 	d.Commands = func() map[string]CommandStats { return nil }
 	d.Percentiles = func() map[string][]Percentile { return nil }
 	d.Role = func() cluster.Role { return cluster.Role{} }
-	d.Waiting = func() (int, int64) { return 0, 0 }
+	d.MostUnsent = func() int64 { return 0 }
 	d.Links = func() int { return 0 }
 	if d.Groups == nil {
 		d.Groups = func() []cluster.GroupStatus { return nil }

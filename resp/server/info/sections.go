@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/resp/server/config"
@@ -45,8 +46,7 @@ func writeServer(d *Data, b *text) {
 	b.put("hz", hz)
 	b.put("configured_hz", hz)
 	b.put("lru_clock", lruClock(time.Now()))
-	executable, _ := os.Executable()
-	b.put("executable", executable)
+	b.put("executable", executable())
 	b.put("config_file", cfg.File)
 	b.put("io_threads_active", 0)
 	if zone := cfg.Cluster.Announce.Zone; zone != "" {
@@ -60,13 +60,18 @@ func lruClock(now time.Time) int64 {
 	return now.Unix() & (1<<bits - 1)
 }
 
-func osName() string {
+var osName = sync.OnceValue(func() string {
 	release, err := os.ReadFile("/proc/sys/kernel/osrelease")
 	if err != nil {
 		return runtime.GOOS + " " + runtime.GOARCH
 	}
 	return "Linux " + strings.TrimSpace(string(release)) + " " + machineName(runtime.GOARCH)
-}
+})
+
+var executable = sync.OnceValue(func() string {
+	path, _ := os.Executable()
+	return path
+})
 
 // machineName is uname's word for an architecture.
 func machineName(arch string) string {
@@ -80,13 +85,12 @@ func machineName(arch string) string {
 }
 
 func writeClients(d *Data, b *text) {
-	blocked, unsent := d.Waiting()
 	b.put("connected_clients", d.Clients)
 	b.put("cluster_connections", d.Links())
 	b.put("maxclients", d.Config.Clients.Max)
 	b.put("client_recent_max_input_buffer", 0)
-	b.put("client_recent_max_output_buffer", unsent)
-	b.put("blocked_clients", blocked)
+	b.put("client_recent_max_output_buffer", d.MostUnsent())
+	b.put("blocked_clients", d.Blocked)
 	b.put("tracking_clients", d.Tracking.Clients)
 	b.put("clients_in_timeout_table", 0)
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // TestRareStates has what real nodes show only for moments, or under faults. Package web tests the
-// rest. Data.Waiting, which visits all clients, is nil: a scrape must not call it.
+// rest.
 func TestRareStates(t *testing.T) {
 	cfg, _, err := config.Parse(nil, nil)
 	if err != nil {
