@@ -181,11 +181,14 @@ func (m *Machine) applyRequest(r *Request) error {
 			if err := m.applyWrite(nil, nil); err != nil {
 				return err
 			}
-		case !claimed:
+		case !claimed, m.items.skips(op):
 		case op.Place != nil:
 			op.SetPlace(r.W.Len())
 		case !m.runRead(op, r.W):
 			r.refuse(r.W, op)
+		}
+		if claimed && m.items.skips(op) {
+			r.skipped++
 		}
 	}
 	return nil
@@ -210,11 +213,7 @@ func (m *Machine) applyWrite(r *Request, asked *Op) error {
 	if r != nil {
 		w = r.W
 	}
-	ok, err := m.runWrite(op, w, r, asked)
-	if !ok && err == nil && r != nil {
-		r.refuse(w, asked)
-	}
-	return err
+	return m.runUnlessStopped(op, w, r, asked)
 }
 
 // runWrite runs a write of the entry and answers it into w, unless a gate refuses it (ok). r and

@@ -131,12 +131,13 @@ type items struct {
 	writes []byte // if op.effects: the rest of the entry, starting at the number of writes
 	write  Op     // the write that readWrites decoded last
 
-	prefetched int // how many of the next items have had their keys prefetched
+	prefetched int  // how many of the next items have had their keys prefetched
+	stopped    bool // the latest write has stopped its request: see joined.go
 }
 
 func (it *items) reset(body []byte) {
 	it.decoder = decoder{rest: body}
-	it.err, it.prefetched = nil, 0
+	it.err, it.prefetched, it.stopped = nil, 0, false
 }
 
 // more reports whether another item follows.
@@ -246,7 +247,7 @@ func (it *items) place(op *Op) {
 	if flags&^flagsKnown != 0 {
 		it.fail()
 	}
-	op.Slot, op.WatchGates = slot, flags&flagWatchGates != 0
+	op.Slot, op.WatchGates, op.Joined = slot, flags&flagWatchGates != 0, flags&flagJoined != 0
 	if flags&flagDatabase != 0 {
 		op.Database = it.database()
 	}

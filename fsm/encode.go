@@ -46,7 +46,8 @@ const (
 	flagAsking     = 1 // older builds write it after ASKING; it has no effect
 	flagWatchGates = 2 // of a transaction
 	flagDatabase   = 4 // it is not database 0
-	flagsKnown     = flagAsking | flagWatchGates | flagDatabase
+	flagJoined     = 8 // of a command
+	flagsKnown     = flagAsking | flagWatchGates | flagDatabase | flagJoined
 
 	watchExists   = 1 // flags of a watched key
 	watchDatabase = 2 // it is not in database 0
@@ -178,6 +179,9 @@ func (e *Encoder) begin(item byte, op *Op) {
 	var flags byte
 	if op.WatchGates {
 		flags |= flagWatchGates
+	}
+	if op.Joined {
+		flags |= flagJoined
 	}
 	e.flags(flags, flagDatabase, op.Database)
 }

@@ -35,6 +35,8 @@ type Op struct {
 	// Forwarded says that the client is one of a standalone port, and takes the keys that it is shown
 	// for all keys of the cluster. In an entry the request's ticket says it.
 	Forwarded bool
+	// Joined says that the command runs only if those before it in its request have: see joined.go.
+	Joined bool
 
 	// Reads, if it is set, is called before a script reads something, or before any other read runs.
 	// The listener is told of writes when their entry is applied, and by Reads of reads, in the same
@@ -230,7 +232,8 @@ type Request struct {
 	Client int64
 	// Refuse answers an op whose slot may not be served here; nothing of it has run.
 	Refuse func(w *resp.Writer, op *Op)
-	// Waiting is set if the request is a command that may wait for a key.
+	// Waiting is set if the request begins with a command that may wait for a key. Any further ops
+	// are Joined.
 	Waiting *Waiting
 	// Dismissed, if set, reports whether the client is being closed. The group asks before it
 	// evaluates the request's scripts, and then refuses the whole request.
@@ -244,6 +247,7 @@ type Request struct {
 	stale    bool      // see Stale
 	messages []Message // see Messages
 	refusals []Refusal // see Refusals
+	skipped  int       // see Skipped
 	order    PublishOrder
 	state    atomic.Uint32
 }
@@ -268,7 +272,7 @@ func (r *Request) Claimed() bool { return r.state.Load() == requestClaimed }
 // Reset makes a request that was answered ready for another use. W, Client and Refuse stay.
 func (r *Request) Reset() {
 	r.effects, r.stale, r.messages, r.Waiting = nil, false, nil, nil
-	r.refusals, r.order, r.Dismissed = nil, PublishOrder{}, nil
+	r.refusals, r.order, r.Dismissed, r.skipped = nil, PublishOrder{}, nil, 0
 	if r.Ticket.Tunnel != 0 {
 		r.Ticket, r.outcome = Ticket{}, outcome{}
 	}

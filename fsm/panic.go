@@ -100,7 +100,7 @@ func (r *runner) undoAll() {
 	r.m.keys.Undo()
 	r.m.waiters.undoTo(r.m.waiters.undo.from)
 	r.m.waiters.endUndo()
-	r.left = nil
+	r.left, r.waits = nil, false
 }
 
 // stateMark is a position in the undo logs of keys and waiters.

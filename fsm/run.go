@@ -26,6 +26,7 @@ type runner struct {
 	proposer uint64  // of the entry
 	sender   sender  // of the request that is being applied, if it has a ticket
 	left     *waiter // the waiter that the current op has added, or nil
+	waits    bool    // the current op has added one, or would have: see joined.go
 	onChange func(database uint32, key []byte)
 	onClear  func(database uint32) (compared int)
 
@@ -126,6 +127,8 @@ func (r *runner) runOp(op *Op, w *resp.Writer) {
 		r.withdraw(op.withdraws, w)
 	case op.isExec():
 		r.exec(op, w)
+	case r.mayWait(op) && op.Joined:
+		r.runJoined(op, w)
 	case r.mayWait(op):
 		r.runWaiting(op, w)
 	default:

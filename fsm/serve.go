@@ -40,7 +40,7 @@ func (r *runner) wait(op *Op, want command.Wait) {
 	}
 	w.findReaders()
 	ws.add(w)
-	r.left = w
+	r.left, r.waits = w, true
 }
 
 // CloneArgs returns a deep copy of args. The copied arguments share one allocation.

@@ -24,9 +24,10 @@ import (
 // earlier term. So there is never more than one batch to keep.
 //
 // A blocking command waits for its fate as long as its client does, since what it has popped would
-// be lost. Other requests expire with ErrIndeterminate before client libraries time out and send
-// them again (Group.lostTimeout). A forwarded request never expires: its proxy asks for the
-// outcome (tunnels.go).
+// be lost. So do the commands that have joined it, which could not be answered before it anyway.
+// Other requests expire with ErrIndeterminate before client libraries time out and send them again
+// (Group.lostTimeout). A forwarded request never expires: its proxy asks for the outcome
+// (tunnels.go).
 
 // inflight has the batch that is proposed and not yet answered.
 type inflight struct {

@@ -79,8 +79,10 @@ func splitAtWithdrawals(taken []*pending) (now, later []*pending) {
 	return now, later
 }
 
-// mayPush reports whether the blocking command of a request may add elements to a key.
-func mayPush(r *fsm.Request) bool { return r.Ops[0].Spec.Flags.Has(command.DenyOOM) }
+// mayPush reports whether a request with a blocking command may add elements to a key.
+func mayPush(r *fsm.Request) bool {
+	return len(r.Ops) > 1 || r.Ops[0].Spec.Flags.Has(command.DenyOOM)
+}
 
 // withdraws reports whether a request consists of withdrawals. None mixes them with commands.
 func withdraws(p *pending) (yes bool) {

@@ -55,6 +55,7 @@ const (
 	//   - Node.Access: client addresses, and the standalone and Sentinel ports.
 	//   - Map.SentinelMaster, and NameAnother.
 	//   - Requests and waiters with tickets, and the withdrawal of a tunnel (fsm/tickets.go).
+	//   - Commands that join the request of a blocking command (fsm/joined.go).
 	//   - Tunnels (bus.KindTunnel), and their binary messages (shardgroup/forward/codec.go).
 	//   - SORT with patterns that name keys in any slot.
 	//   - A SCAN that comes with a slot goes through the cluster (fsm/command/scan_cluster.go).

@@ -73,11 +73,11 @@ func (c *Conn) dispatch(args [][]byte) {
 	switch {
 	case c.blocking.postponed():
 		return
-	case text != "":
-		q.reject(c, text)
-	case q.mustFollow(c):
+	case !c.pipeline.empty() && q.mustFollow(c, text != ""):
 		c.pipeline.follow()
 		return
+	case text != "":
+		q.reject(c, text)
 	case c.srv.monitors.active.Load():
 		q.runShown(c)
 	default:
@@ -488,6 +488,10 @@ func (q *call) runData(c *Conn) {
 		c.fail(errWriteTooLarge)
 		return
 	}
+	if c.pipeline.mayWait() {
+		c.pipeline.join(q, size)
+		return
+	}
 	if q.spec.MayWait(q.args) {
 		c.blocking.run(q.op(c), size)
 		return
@@ -559,7 +563,11 @@ func (q *call) runPrepared(c *Conn) {
 
 // runFront runs a command of the frontend once everything before it is answered.
 func (q *call) runFront(c *Conn) {
-	if q.front.pure && !c.pipeline.empty() {
+	if !c.pipeline.empty() && q.joins(c) {
+		if q.front.watches {
+			c.pipeline.holdWatch(q)
+			return
+		}
 		f, args := q.front, q.args
 		c.pipeline.answer(func(w *resp.Writer) { f.serve(c.srv, c, args, w) })
 		return
@@ -574,13 +582,27 @@ func (q *call) runFront(c *Conn) {
 	}
 }
 
-// mustFollow reports whether a frontend command must stay in the read buffer until the pending
-// request is answered. It then passes all checks again: the request may have taken minutes, and
-// the client may have lost its rights.
-func (q *call) mustFollow(c *Conn) bool {
-	f := q.front
-	return f != nil && !c.pipeline.empty() && !f.pure && f.inline == nil && f.prepare == nil &&
-		!q.queues(c)
+// joins reports whether a command of the frontend need not wait for the pending request.
+func (q *call) joins(c *Conn) bool {
+	return q.front.pure || q.front.joins != nil && q.front.joins(c, q)
+}
+
+// mustFollow reports whether a command must stay in the read buffer until the pending request is
+// answered. It then passes all checks again: the request may have taken minutes, and the client may
+// have lost its rights.
+func (q *call) mustFollow(c *Conn, rejected bool) bool {
+	switch f, p := q.front, &c.pipeline; {
+	case p.mayWait():
+		return rejected || !p.takesJoined() || !q.mayJoin(c)
+	case rejected, q.queues(c):
+		return false
+	case p.watch.held() && q.needsWatch(c):
+		return true
+	case f == nil:
+		return q.spec.MayWait(q.args)
+	default:
+		return f.inline == nil && f.prepare == nil && !q.joins(c)
+	}
 }
 
 // reject answers a command that did not pass a check. Inside MULTI that spoils the transaction;

@@ -35,6 +35,9 @@ type front struct {
 	// writes of the pipeline have run.
 	pure bool
 
+	// joins, if it is set, reports whether a call may join the pending request, as a pure one does.
+	joins func(c *Conn, q *call) bool
+
 	// whileLoading says that it gets no LOADING, though its spec, which is Redis', lacks that flag.
 	whileLoading bool
 
@@ -72,6 +75,7 @@ type front struct {
 	sends     bool // publishes a message: CLIENT PAUSE treats it as a write
 	selects   bool // SELECT: changes the database of later commands in a transaction
 	migrates  bool // MIGRATE: a transaction cannot write after it
+	watches   bool // WATCH: if it joins a request, that holds it (watch.go)
 	unqueued  bool // runs inside MULTI instead of being queued
 	function  bool // runs a function rather than a script
 	takesData bool // its arguments may be keys, values, messages or code: see passLength

@@ -245,7 +245,7 @@ type refusedOp struct {
 	slot     uint16
 	op       fsm.Op
 	waiting  *fsm.Waiting // of a command that may wait for a key, nil for others
-	scripted bool         // its request had a script, so it is only redirected
+	final    bool         // it is only redirected: see noteScriptedRefusals and dropWatch
 }
 
 // answerRefused waits for the end of the hand-over, then runs the op here or redirects the client.
@@ -257,7 +257,7 @@ func (p *pipeline) answerRefused(r *refusedOp) {
 		text = c.srv.redirect(&r.op, c.asker())
 	}
 	switch {
-	case text != resp.ErrTryAgain || r.scripted:
+	case text != resp.ErrTryAgain || r.final:
 		c.out.Error(text)
 	case r.op.IsWrite():
 		p.runRefused(r)
@@ -319,7 +319,7 @@ func (p *pipeline) noteScriptedRefusals() {
 	for _, r := range p.request.Refusals() {
 		if slot := slotOfOp(r.Op); slot >= 0 {
 			p.refused = append(p.refused,
-				refusedOp{from: r.From, to: r.To, slot: uint16(slot), op: *r.Op, scripted: true})
+				refusedOp{from: r.From, to: r.To, slot: uint16(slot), op: *r.Op, final: true})
 		}
 	}
 }

@@ -29,7 +29,7 @@ import (
 //  3. If a round ends with writes, no goroutine waits for them. After all turns the worker submits
 //     all requests to the group together (submit), so that they become one entry. Their connections
 //     stay taken. The callback with the outcome queues each again, and its next turn sends the
-//     replies. A later command that needs the outcome, such as WAIT, stays in the read buffer until
+//     replies. A later command that needs the outcome, such as INFO, stays in the read buffer until
 //     that turn (pipeline.follow). Reads that need a proof of leadership wait in the same way, and
 //     those of a pass share it (requestProofs, reads.go). The requests of standalone ports go to
 //     the proxy instead, also together (standalone.go).

@@ -175,6 +175,13 @@ func (p *pipeline) noteReplies(from, errors int) {
 	}
 }
 
+// countErrorOf counts the reply to op, which begins at mark, if it is an error.
+func (c *Conn) countErrorOf(op *fsm.Op, mark int) {
+	if failed(c.out, mark) && !c.out.Overflowed() {
+		c.countErrors([]fsm.Op{*op}, c.out.Bytes()[mark:])
+	}
+}
+
 // countErrors counts the errors among the replies to ops, also inside those of transactions. It
 // returns what follows these replies.
 func (c *Conn) countErrors(ops []fsm.Op, replies []byte) (rest []byte) {

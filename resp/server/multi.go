@@ -2,9 +2,6 @@ package server
 
 import (
 	"cmp"
-	"errors"
-	"maps"
-	"math"
 	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -55,12 +52,6 @@ type transaction struct {
 	watchedState, watchedFence uint64
 }
 
-// watchedKey is a key of a database.
-type watchedKey struct {
-	database uint32
-	key      string
-}
-
 // Approximate memory overhead of a queued command, an argument, and a watched key.
 const (
 	queuedBytes   = 250
@@ -93,7 +84,7 @@ func transactionCommands() []front {
 		{spec: spec("discard", 1, command.Fast|command.AllowBusy, "2.0.0",
 			"Drops the commands queued since MULTI",
 			"O(N) for N queued commands"), inline: discardMulti, unqueued: true},
-		{spec: watch, run: watchKeys, unqueued: true, seesKeys: true},
+		{spec: watch, run: watchKeys, joins: mayHoldWatch, watches: true, unqueued: true, seesKeys: true},
 		{spec: spec("unwatch", 1, command.Fast|command.AllowBusy, "2.2.0",
 			"Forgets all watched keys", "O(1)"), run: unwatch},
 	}
@@ -121,50 +112,12 @@ func discardMulti(c *Conn, _ *call) {
 // end forgets the queue and all watched keys.
 func (tx *transaction) end() {
 	c := tx.c
+	c.pipeline.settleWatch()
 	tx.endWatches()
 	c.addMemory(-tx.memory)
 	*tx = transaction{c: c}
 	c.shared.queued.Store(-1)
 	c.shared.watched.Store(0)
-}
-
-// endWatches ends the watches of absent keys, and those that the proxy keeps.
-func (tx *transaction) endWatches() {
-	tx.c.unwatch(tx.watch)
-	for _, absent := range tx.watched {
-		absent.End()
-	}
-	tx.watched = nil
-}
-
-// impossibleRev is a revision that no key has.
-const impossibleRev = math.MaxUint64
-
-// failIncomparable makes the comparison of a watched key fail if its revision may have been given
-// out again: the state was replaced, or the slot has had another owner.
-func (tx *transaction) failIncomparable() {
-	s := tx.c.srv
-	for i := range tx.watch {
-		if w := &tx.watch[i]; s.inspect.Data().StateID() != tx.watchedState ||
-			s.topology.Map().OwnedSince(slotmap.KeySlot(w.Key)) > tx.watchedFence {
-			w.Exists, w.Rev = true, impossibleRev
-		}
-	}
-}
-
-// failAppeared makes the comparison of a watched key fail if the key was absent and has existed
-// since: see keyspace/absent.go.
-func (tx *transaction) failAppeared() {
-	if !slices.ContainsFunc(tx.watch, func(w fsm.Watch) bool { return !w.Exists }) {
-		return
-	}
-	tx.c.pipeline.commit() // the client's own writes count too
-	for i := range tx.watch {
-		w := &tx.watch[i]
-		if !w.Exists && tx.watched[watchedKey{w.Database, string(w.Key)}].Appeared() {
-			w.Exists, w.Rev = true, impossibleRev
-		}
-	}
 }
 
 // inExec reports whether what runs now is part of a transaction.
@@ -243,16 +196,18 @@ func replyQueued(w *resp.Writer) { w.SimpleString("QUEUED") }
 // execMulti ends a transaction by running it: as one op, for which the queue and the notes of WATCH
 // are turned into what the state machine takes. It goes through the log if anything in it writes.
 func execMulti(c *Conn, q *call) {
-	tx := c.tx
 	switch {
-	case !tx.open:
+	case !c.tx.open:
 		c.fail(resp.ErrExecWithoutMulti)
 		return
-	case tx.spoiled:
+	case c.tx.spoiled:
 		c.tx.end()
 		c.fail(resp.ErrExecAbort)
 		return
 	}
+	dropped := c.pipeline.dropWatch(&c.tx)
+	c.pipeline.settleWatch()
+	tx := c.tx
 	if !c.standalone { // there the master of the keys does that
 		tx.failAppeared()
 		tx.failIncomparable()
@@ -277,7 +232,7 @@ func execMulti(c *Conn, q *call) {
 		op.Slot, op.WatchGates = fsm.ManySlots, len(op.Watch) > 0
 	}
 	own := places(op.Queue)
-	if op.IsWrite() || c.standalone && (len(op.Watch) > 0 || len(own) < len(op.Queue)) {
+	if dropped || op.IsWrite() || c.standalone && (len(op.Watch) > 0 || len(own) < len(op.Queue)) {
 		execWrite(c, op, own)
 		return
 	}
@@ -435,101 +390,4 @@ func (q *call) runEarly(c *Conn) func(w *resp.Writer) {
 	reply.SetProto(c.session.proto)
 	q.front.serve(c.srv, c, q.args, &reply)
 	return func(w *resp.Writer) { w.Raw(reply.Bytes()) }
-}
-
-// watchKeys notes the state of keys. A key that is watched already keeps its first note.
-func watchKeys(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
-	if c.tx.open {
-		w.Error(resp.ErrWatchInsideMulti)
-		return
-	}
-	before := len(c.tx.watch)
-	for _, key := range args[1:] {
-		if text := c.tx.watchKey(key); text != "" {
-			c.tx.undoWatch(before)
-			w.Error(text)
-			return
-		}
-	}
-	c.shared.watched.Store(int32(len(c.tx.watch)))
-	w.OK()
-}
-
-// watchKey notes the state of a key; text is why it cannot.
-func (tx *transaction) watchKey(key []byte) (text string) {
-	c := tx.c
-	as := watchedKey{c.session.database, string(key)}
-	if _, known := tx.watched[as]; known {
-		return ""
-	}
-	if len(tx.watch) >= maxWatchedKeys {
-		return errTooManyWatched
-	}
-	note, absent, err := tx.observe(key)
-	if err != nil && c.standalone {
-		return resp.ErrorText(err)
-	}
-	if errors.Is(err, ErrNotOwned) && c.handover.awaitHandover(int32(slotmap.KeySlot(key))) {
-		note, absent, err = tx.observe(key)
-	}
-	if err != nil {
-		return c.srv.redirect(&fsm.Op{Spec: c.call.spec, Slot: c.call.slot},
-			asker{caller: &c.caller})
-	}
-	note.Key = slices.Clone(key)
-	if tx.watched == nil {
-		tx.watched = map[watchedKey]*fsm.AbsentWatch{}
-	}
-	tx.watch, tx.watched[as] = append(tx.watch, note), absent
-	tx.addMemory(watchedBytes + 3*int64(len(key)))
-	return ""
-}
-
-// observe returns the state of a key, and a watch of it if it is absent.
-func (tx *transaction) observe(key []byte) (fsm.Watch, *fsm.AbsentWatch, error) {
-	c := tx.c
-	if c.standalone {
-		note, err := c.srv.proxy.Watch(c.ctx, c.session.database, key)
-		return note, nil, err
-	}
-	if len(tx.watch) == 0 {
-		tx.watchedState, tx.watchedFence = c.srv.inspect.Data().StateID(), c.srv.topology.Map().Fence
-	}
-	absent := c.srv.events.Absent().Watch(c.session.database, key)
-	note, err := c.srv.shard.Watch(c.ctx, c.session.database, key)
-	if err != nil || note.Exists {
-		absent.End()
-		return note, nil, err
-	}
-	return note, absent, nil
-}
-
-// forgetWatched truncates the list of watched keys to the length kept.
-func (tx *transaction) forgetWatched(kept int) {
-	tx.c.unwatch(tx.watch[kept:])
-	for _, note := range tx.watch[kept:] {
-		as := watchedKey{note.Database, string(note.Key)}
-		tx.watched[as].End()
-		delete(tx.watched, as)
-		tx.addMemory(-watchedBytes - 3*int64(len(note.Key)))
-	}
-	clear(tx.watch[kept:])
-	tx.watch = tx.watch[:kept]
-}
-
-// undoWatch is forgetWatched after a WATCH that has failed. It also frees the capacity, which is
-// not counted, if that WATCH had added most of the keys.
-func (tx *transaction) undoWatch(kept int) {
-	grown := len(tx.watch) > 2*kept
-	tx.forgetWatched(kept)
-	if grown {
-		tx.watch, tx.watched = slices.Clone(tx.watch), maps.Collect(maps.All(tx.watched))
-	}
-}
-
-func unwatch(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
-	c.tx.forgetWatched(0)
-	c.tx.watch, c.tx.watched = nil, nil
-	c.shared.watched.Store(0)
-	w.OK()
 }

@@ -22,7 +22,7 @@ import (
 func TestRandomOutcomes(t *testing.T) {
 	commands := strings.Split("SET n 5|INCR n|GET n|GET n|RPUSH {n}l a|LRANGE {n}l 0 -1|DBSIZE|"+
 		"MULTI|EXEC|DISCARD|WATCH n|PING|NOSUCH x|GET|SELECT 1|CLIENT SETNAME x|RESET|EVAL x 1 n|"+
-		"SCRIPT LOAD x|READONLY|ASKING|TIME|WAIT 1 2|WAIT 1 0|CLIENT PAUSE 1 WRITE|"+
+		"SCRIPT LOAD x|READONLY|ASKING|TIME|WAIT 1 2|WAIT 1 0|WAIT 0 0|CLIENT PAUSE 1 WRITE|"+
 		"CLIENT PAUSE 1 ALL|BLPOP {n}l 0|BRPOP {n}l 0.002|BLMOVE {n}m {n}l LEFT LEFT 0|"+
 		"INCR {x}n|GET {x}n|BLPOP {x}l 0|BLPOP {x}l 0", "|")
 	for seed := range uint64(60) {

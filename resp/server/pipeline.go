@@ -46,6 +46,8 @@ type pipeline struct {
 	clears  bool // one of its ops covers all slots, as FLUSHALL does
 	refuse  func(w *resp.Writer, op *fsm.Op)
 	own     []*fsm.Place // of the frontend's commands, in order
+	joined  joined       // see joined.go
+	watch   heldWatch    // see watch.go
 
 	// Set by begin for conclude.
 	before []byte    // the output before the request
@@ -80,15 +82,19 @@ func (p *pipeline) recycle() {
 	if cap(p.request.Ops) > maxKeptOps {
 		p.request.Ops = nil
 	}
+	p.forgetOps()
+}
+
+func (p *pipeline) forgetOps() {
 	p.bytes, p.long, p.clears = 0, 0, false
 	p.own, p.refused = nil, nil
+	p.joined.starts, p.watch = p.joined.starts[:0], heldWatch{}
 }
 
 // abandon allocates a new request, because the group may still use the old one.
 func (p *pipeline) abandon() {
 	p.request = &fsm.Request{}
-	p.bytes, p.long, p.clears = 0, 0, false
-	p.own, p.refused = nil, nil
+	p.forgetOps()
 }
 
 // add appends an op to the request, and commits the request if it is full.
@@ -147,6 +153,7 @@ func (p *pipeline) begin() bool {
 		p.recycle()
 		return false
 	}
+	p.splitAtWatch()
 	if !p.wrote.Load() {
 		p.wrote.Store(true)
 	}
@@ -187,10 +194,14 @@ func (p *pipeline) conclude(err error) {
 		}
 	}
 	if err == nil {
+		if p.mayWait() {
+			p.takeBackSkipped()
+		}
 		p.noteReplies(len(before), p.errors)
 	}
-	request := p.request
+	request, watch := p.request, p.watch
 	p.answerAll(before, err)
+	watch.run(c)
 	if then := p.then; then != nil {
 		p.then = nil
 		then(p.request == request)
@@ -319,6 +330,7 @@ func (p *pipeline) noteRefused(w *resp.Writer, op *fsm.Op) {
 		return
 	}
 	again := refusedOp{from: from, to: w.Len(), slot: uint16(slot), op: *op}
+	again.final = p.watch.dropped && op.Queue != nil
 	if op.Waits {
 		again.waiting = p.request.Waiting
 	}

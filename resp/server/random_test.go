@@ -23,6 +23,7 @@ func randomCommands() []string {
 		"EVAL x 1 n", "EVALSHA 11f6ad8ec52a2984abaafd7c3b516503785c2072 1 n", "EVAL_RO x 1 n",
 		"SCRIPT FLUSH", "SCRIPT LOAD x",
 		"READONLY", "READWRITE", "ASKING", "TIME x", "OBJECT HELP", "", "CLIENT KILL ID 999999",
+		"WAIT 0 0",
 	}
 }
 

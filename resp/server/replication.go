@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -45,14 +46,14 @@ func roleCommands() []front {
 			Summary:    "Answers whether this node is a master or a replica",
 			Complexity: "O(1)",
 		}},
-		{run: wait, quick: true, spec: &command.Spec{
+		{run: wait, quick: true, joins: wantsNoCopies, spec: &command.Spec{
 			Name: "wait", Arity: 3, Flags: command.NoScript, Since: "3.0.0", Group: "generic",
 			Also:       []string{"connection"},
 			Summary:    "Waits until replicas have what this connection has written",
 			Complexity: "O(1)",
 			Tips:       []string{"request_policy:all_shards", "response_policy:agg_min"},
 		}},
-		{run: waitAOF, quick: true, spec: &command.Spec{
+		{run: waitAOF, quick: true, joins: wantsNoCopies, spec: &command.Spec{
 			Name: "waitaof", Arity: 4, Since: "7.2.0", Group: "generic",
 			Flags:      command.NoScript | command.Blocking,
 			Also:       []string{"connection"},
@@ -91,6 +92,14 @@ func roleCommands() []front {
 func role(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	r := c.role()
 	r.Write(w)
+}
+
+// wantsNoCopies reports whether WAIT or WAITAOF only asks for counts. Any other holds back the
+// commands behind it, which must not run before the copies are there.
+func wantsNoCopies(c *Conn, q *call) bool {
+	counts := q.args[1 : len(q.args)-1]
+	some := func(n []byte) bool { return string(n) != "0" }
+	return !c.standalone && !slices.ContainsFunc(counts, some)
 }
 
 // wait answers how many replicas hold all that was written before. An acknowledged write is already
@@ -158,9 +167,7 @@ func awaitCopies(
 	c *Conn, want Copies, limit time.Duration, w *resp.Writer,
 	count func(context.Context) (Copies, error), reply func(w *resp.Writer, held Copies),
 ) {
-	now, cancel := context.WithTimeout(c.Context(), 0)
-	defer cancel()
-	held, err := count(now)
+	held, err := count(c.srv.expired)
 	if held.Covers(want) || err != nil || c.inExec() { // as in Redis, a transaction never waits
 		answerWait(c, w, held, err, reply)
 		return

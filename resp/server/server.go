@@ -147,7 +147,8 @@ type Server struct {
 
 	ctx     context.Context // ends when Close stops waiting for commands
 	cancel  context.CancelFunc
-	wg      sync.WaitGroup // accept loops, connections, writers
+	expired context.Context // has always ended, for calls that must not wait
+	wg      sync.WaitGroup  // accept loops, connections, writers
 	clients registry
 	ended   chan struct{} // closed by the first Close
 	ending  sync.Once
@@ -219,6 +220,7 @@ func New(d Deps) (*Server, error) {
 		return nil, err
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.expired = expiredContext()
 	s.tracked.srv = s
 	s.initRemote()
 	s.events.Tell(s)
@@ -227,6 +229,12 @@ func New(d Deps) (*Server, error) {
 	s.history.Hot.Configure(measure.HotOptions(s.cfg.Load().Process.HotKeys))
 	s.cfg.Subscribe(s.configChanged)
 	return s, nil
+}
+
+func expiredContext() context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), 0)
+	cancel()
+	return ctx
 }
 
 // configChanged applies changes of the idle time-out, the size of the tracking table,

@@ -625,12 +625,14 @@ func passPermitted(c *Conn, q *call) string {
 	if why == acl.Allowed {
 		return ""
 	}
-	c.shared.last.Store(q.spec) // ACL LOG shows the client's last command
-	context := "toplevel"
-	if c.tx.open {
-		context = "multi"
+	if !c.pipeline.mayWait() { // else the command is put back, and checked again
+		c.shared.last.Store(q.spec) // ACL LOG shows the client's last command
+		context := "toplevel"
+		if c.tx.open {
+			context = "multi"
+		}
+		c.srv.noteDenied(c, why, context, deniedObject(why, at, q.spec, q.args), c.session.user.Name)
 	}
-	c.srv.noteDenied(c, why, context, deniedObject(why, at, q.spec, q.args), c.session.user.Name)
 	switch why {
 	case acl.DeniedKey:
 		return resp.ErrNoPermKey

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/poll"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -47,6 +48,7 @@ type parked struct {
 	// wants the command to answer as if it had timed out.
 	ctx    context.Context
 	cancel context.CancelFunc
+	spec   *command.Spec
 	mute   bool         // CLIENT REPLY SKIP applies; used by the connection's goroutine only
 	works  bool         // the command has effects (see blocking.work)
 	waiter *fsm.Waiting // nil: it waits for no key
@@ -83,7 +85,7 @@ type blocking struct {
 
 // newParked prepares the command at hand to wait.
 func (b *blocking) newParked() *parked {
-	p := &parked{c: b.c, mute: b.c.replies.skipping}
+	p := &parked{c: b.c, spec: b.c.call.spec, mute: b.c.replies.skipping}
 	p.ctx, p.cancel = context.WithCancel(b.c.ctx)
 	return p
 }
@@ -138,11 +140,11 @@ func (b *blocking) work(f background) {
 }
 
 func (b *blocking) runInBackground(p *parked, f background) {
-	s, spec := b.c.srv, b.c.call.spec
+	s := b.c.srv
 	b.park(p)
 	s.wg.Go(func() {
 		reply, panicked := (func(w *resp.Writer))(nil), resp.Writer{}
-		s.guard(spec, &panicked, func() { reply = f(p.ctx) })
+		s.guard(p.spec, &panicked, func() { reply = f(p.ctx) })
 		if reply == nil {
 			reply = func(w *resp.Writer) { w.Raw(panicked.Bytes()) }
 		}
@@ -150,8 +152,13 @@ func (b *blocking) runInBackground(p *parked, f background) {
 	})
 }
 
-// postpone puts the current command back into the read buffer and blocks the connection.
+// postpone puts the current command back into the read buffer and blocks the connection. Behind a
+// command that may wait for a key it does nothing but keep the current one from joining.
 func (b *blocking) postpone() {
+	if b.c.pipeline.mayWait() {
+		b.c.pipeline.joined.room = 0
+		return
+	}
 	b.c.in.unread()
 	b.block()
 	b.c.srv.stats.Commands.Add(-1)
@@ -186,7 +193,7 @@ func (b *blocking) resume() {
 	p.reply(c.out)
 	c.countFailure(mark)
 	if c.failedSince(mark) { // it was counted as a call when it began to wait
-		c.srv.history.Stat(nil, c.call.spec).Failed.Add(1)
+		c.srv.history.Stat(nil, p.spec).Failed.Add(1)
 	}
 	if p.mute && !c.replies.off {
 		c.out.Truncate(mark)
@@ -255,12 +262,13 @@ func (c *Conn) awaitNotice() (notified bool, err error) {
 
 // Commands that wait for a key, such as BLPOP.
 //
-// They wait in the state machine; fsm/waiters.go tells the whole story. Here each of them is a
-// request of its own: it waits for its outcome as long as its client does, and other writes must
-// not (shardgroup/inflight.go). If the command leaves a waiter instead of a reply, it is parked.
-// The state machine reports when and how the wait ends. A disconnect and CLIENT UNBLOCK end it by
-// another request; if that races with a push, the order in the log decides. That request may follow
-// the command at once, before it is known whether the command waits.
+// They wait in the state machine; fsm/waiters.go tells the whole story. Here such a command begins
+// a request: that waits for its outcome as long as its client does, and earlier writes must not
+// (shardgroup/inflight.go). Later commands of the pipeline may join it (joined.go). If the command
+// leaves a waiter instead of a reply, it is parked. The state machine reports when and how the wait
+// ends. A disconnect and CLIENT UNBLOCK end it by another request; if that races with a push, the
+// order in the log decides. That request may follow the command at once, before it is known whether
+// the command waits.
 
 // goneWaitPause is the pause between two attempts to end the wait of a client that is gone.
 const goneWaitPause = 100 * time.Millisecond
@@ -268,15 +276,14 @@ const goneWaitPause = 100 * time.Millisecond
 // waitingArgBytes is about what a command that waits takes for each argument, besides its bytes.
 const waitingArgBytes = 128
 
-// run runs a command that may have to wait for a key. No later command runs until it is known
-// whether this one blocks.
+// run begins a request with a command that may have to wait for a key.
 func (b *blocking) run(op fsm.Op, size int) {
 	c := b.c
 	reads := !op.IsWrite()
 	if reads {
 		c.yieldLoop()
 	}
-	c.pipeline.commit()
+	c.reads.prove() // before runIfAny marks the output
 	if reads && c.reads.runIfAny(op) {
 		return
 	}
@@ -311,25 +318,18 @@ func (b *blocking) run(op fsm.Op, size int) {
 		b.park(p)
 	}
 	c.pipeline.add(op, size)
-	switch {
-	case c.pipeline.then == nil: // the request was full, so add has committed it
-	case c.hasTurn():
-		b.active = true
-	default:
-		c.pipeline.commit()
+	if c.pipeline.mayWait() && !c.pipeline.takesJoined() {
+		c.pipeline.follows = true
 	}
 }
 
-// didNotWait resumes the connection after a blocking command that was not parked. If the outcome is
-// unknown, op must not be read: the group may still write to it.
+// didNotWait is called after a blocking command that was not parked. If the outcome is unknown, op
+// must not be read: the group may still write to it.
 func (b *blocking) didNotWait(p *parked, op *fsm.Op, known bool) {
 	p.cancel()
 	b.c.shared.waiting.Store(nil)
 	if known {
 		b.c.noteTime(op)
-	}
-	if b.active {
-		b.active, b.c.pipeline.follows = false, true
 	}
 }
 
