@@ -24,8 +24,9 @@ func TestReadsThatEndEarlyAreQuick(t *testing.T) {
 	r := newRig(t)
 	r.apply(EncodeNewTerm(Header{Level: slotmap.NewestLevel, Now: r.now}))
 	r.run("SADD {k}a"+namesFrom(0, n), "SADD {k}b"+namesFrom(n/2, 2*n), "RPUSH l"+namesFrom(0, n))
+	r.run("ZINTERSTORE {k}both 2 {k}a {k}b", "ZUNIONSTORE {k}za 2 {k}a {k}both")
 	for line, want := range map[string]string{
-		"SINTERCARD 2 {k}a {k}b LIMIT 10": ":10\r\n", "ZINTERCARD 2 {k}b {k}a LIMIT 10": ":10\r\n",
+		"SINTERCARD 2 {k}a {k}b LIMIT 10": ":10\r\n", "ZINTERCARD 2 {k}b {k}za LIMIT 10": ":10\r\n",
 		"LPOS l m5": ":5\r\n", "SINTERCARD 2 {k}a {k}b LIMIT 6001": "", "LPOS l none": "",
 	} {
 		op := r.op(line)

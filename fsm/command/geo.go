@@ -463,13 +463,27 @@ func (s *search) find(z *keyspace.ZSet) (all []found) {
 				return false
 			}
 			place := geohash.PlaceOf(score)
-			if metres, ok := s.shape.Contains(place); ok {
-				all = append(all, found{member: member, score: score, place: place, distance: metres})
+			if far, ok := s.shape.Contains(place); ok {
+				all = append(all, found{member: member, score: score, place: place, rough: far})
 			}
 			return true
 		})
 	}
-	if s.sorted || s.count > 0 && !s.any {
+	return s.arrange(all)
+}
+
+// arrange sorts and cuts what was found. It computes only those distances that are needed.
+func (s *search) arrange(all []found) []found {
+	sorts := s.sorted || s.count > 0 && !s.any
+	if sorts && s.count > 0 && s.count < int64(len(all)) {
+		all = shortlist(all, int(s.count), s.farthest)
+	}
+	if sorts || s.withDistance || s.storeDistance {
+		for i := range all {
+			all[i].distance, all[i].order = s.shape.Distance(all[i].place), i
+		}
+	}
+	if sorts {
 		nearest(all, s.farthest)
 	}
 	if s.count > 0 {
@@ -483,14 +497,32 @@ type found struct {
 	member   []byte
 	score    float64
 	place    geohash.Place
-	distance float64 // metres from the center
+	rough    geohash.Rough
+	distance float64 // metres from the center, if they are needed
+	order    int     // among those found, likewise
+}
+
+// shortlist drops the members that are clearly not among the n nearest, or farthest.
+func shortlist(all []found, n int, farthest bool) []found {
+	roughs := make([]geohash.Rough, len(all))
+	for i := range all {
+		roughs[i] = all[i].rough
+	}
+	slices.Sort(roughs)
+	if farthest {
+		return slices.DeleteFunc(all, func(f found) bool { return f.rough.Below(roughs[len(roughs)-n]) })
+	}
+	return slices.DeleteFunc(all, func(f found) bool { return roughs[n-1].Below(f.rough) })
 }
 
 // nearest sorts by distance. Members that are equally far keep their order.
 func nearest(all []found, farthest bool) {
-	slices.SortStableFunc(all, func(a, b found) int {
-		if farthest {
-			a, b = b, a
+	slices.SortFunc(all, func(a, b found) int {
+		switch {
+		case a.distance == b.distance:
+			return a.order - b.order
+		case farthest:
+			return cmp.Compare(b.distance, a.distance)
 		}
 		return cmp.Compare(a.distance, b.distance)
 	})

@@ -253,11 +253,9 @@ func runPfmerge(c *Ctx, keys [][]byte) {
 	if dense {
 		k, _ = k.ToDense()
 	}
-	for register, n := range all {
-		if known[register] < n {
-			countWalk(c, k)
-			k, _ = k.Raise(register, n)
-		}
+	for register, n := range all.Above(&known) {
+		countWalk(c, k)
+		k, _ = k.Raise(register, n)
 	}
 	putSketch(c, key, k)
 	c.W.OK()

@@ -227,11 +227,11 @@ func (s *zsource) each(fn func(member []byte, score float64) bool) {
 	}
 }
 
-// eachScattered is each for a search that may end early. A set keeps its members in the order in
-// which they came, so those that are looked for may all stand at its end. A walk in long strides
-// meets them as soon as one in the order of a hash table does.
+// eachScattered is each for a search that may end early. Members stand in the order in which they
+// came, or of their scores, so those that are looked for may all be at one end. A walk in long
+// strides meets them as soon as one in the order of a hash table does.
 func (s *zsource) eachScattered(fn func(member []byte, score float64) bool) {
-	n := membersOf(s.plain)
+	n := s.len()
 	if n <= QuickRead {
 		s.each(fn)
 		return
@@ -240,9 +240,16 @@ func (s *zsource) eachScattered(fn func(member []byte, score float64) bool) {
 	for gcd(n, stride) != 1 {                     // or the walk would miss some
 		stride++
 	}
-	for i, at := 0, 0; i < n && fn(s.plain.At(at), 1); i++ {
+	for i, at := 0, 0; i < n && fn(s.at(at)); i++ {
 		at = (at + stride) % n
 	}
+}
+
+func (s *zsource) at(i int) (member []byte, score float64) {
+	if s.plain != nil {
+		return s.plain.At(i), 1
+	}
+	return s.sorted.At(i)
 }
 
 func gcd(a, b int) int {

@@ -7,7 +7,8 @@
 //
 // What is computed here is stored (GEOADD, STORE, STOREDIST), and must be the same on all
 // processors. So each product is rounded by a conversion before it is added to anything, and sines
-// are made of sums and products: the functions of package math are not the same everywhere.
+// are made of sums and products: the functions of package math are not the same everywhere, and
+// serve only for what is Rough.
 package geohash
 
 import (

@@ -13,40 +13,65 @@ type Shape struct {
 	Width, Height float64
 	Unit          float64 // in metres
 
-	from                    fixedPoint // the center: see Precompute
-	farMetres, farHaversine float64    // what is farther away is not in the circle
+	from  fixedPoint // the center: see Precompute
+	limit limit      // the radius, or half the width
 }
 
-// Contains reports whether a place is in the shape, and if so how far it is from the center.
-// Precompute must have been called.
-func (s *Shape) Contains(p Place) (metres float64, ok bool) {
-	switch {
-	case s.Box:
-		if latDistance(p.Lat, s.Center.Lat) > s.Height*s.Unit/2 ||
-			Distance(p, Place{s.Center.Lon, p.Lat}) > s.Width*s.Unit/2 {
-			return 0, false
-		}
-	case s.from.latDistance(p) > s.farMetres:
-		return 0, false
-	default:
-		if h, _ := s.from.haversine(p); h > s.farHaversine {
-			return 0, false
-		}
-	}
-	metres = s.from.distance(p)
-	return metres, s.Box || metres <= s.Radius*s.Unit
-}
-
-// Precompute computes what is the same for all places. With that, Contains rejects most places
-// without computing their exact distance.
+// Precompute computes what is the same for all places.
 func (s *Shape) Precompute() {
-	const margin = 1 + 1e-6
-	s.from = fixPoint(s.Center)
-	s.farMetres, s.farHaversine = s.Radius*s.Unit*margin, 1
-	if angle := s.farMetres / earthRadius; angle < math.Pi/2 {
-		half := sine(angle / 2)
-		s.farHaversine = half * half * margin
+	s.from, s.limit = fixPoint(s.Center), limitOf(s.Radius*s.Unit)
+	if s.Box {
+		s.limit = limitOf(s.Width * s.Unit / 2)
 	}
+}
+
+// Distance returns the metres from the center to a place. Precompute must have been called.
+func (s *Shape) Distance(p Place) float64 { return s.from.distance(p) }
+
+// Contains reports whether a place is in the shape, and if so about how far it is from the center.
+// Precompute must have been called.
+func (s *Shape) Contains(p Place) (far Rough, ok bool) {
+	if s.Box && latDistance(p.Lat, s.Center.Lat) > s.Height*s.Unit/2 {
+		return 0, false
+	}
+	u := math.Sin((float64(p.Lat*degree) - s.from.lat) / 2)
+	v := math.Sin((float64(p.Lon*degree) - s.from.lon) / 2)
+	cosLat := math.Cos(p.Lat * degree)
+	far = Rough(float64(u*u) + float64(s.from.cosLat*cosLat*v*v))
+	if s.Box {
+		return far, s.limit.holds(Rough(cosLat*cosLat*v*v), p, Place{s.Center.Lon, p.Lat})
+	}
+	return far, s.limit.holds(far, s.Center, p)
+}
+
+// Rough is the haversine of a distance, with which it grows. It is far quicker to compute than
+// the distance, but its last digits differ between processors. So it decides only clear cases.
+type Rough float64
+
+// Below reports whether r stands for a shorter distance than other, beyond doubt.
+func (r Rough) Below(other Rough) bool {
+	const margin, tiny = 1 + 1e-6, 1e-24
+	return Rough(r*margin)+tiny < other
+}
+
+// limit is the longest distance that is within a shape.
+type limit struct {
+	metres    float64
+	near, far Rough // equal, unless it is beyond a quarter of the way round the earth
+}
+
+func limitOf(metres float64) limit {
+	angle := metres / earthRadius
+	if angle >= math.Pi/2 {
+		return limit{metres, 0.5, 1}
+	}
+	half := sine(angle / 2)
+	return limit{metres, Rough(half * half), Rough(half * half)}
+}
+
+// holds reports whether the distance of two places is within the limit.
+func (l *limit) holds(about Rough, a, b Place) bool {
+	return about.Below(l.near) || !l.far.Below(about) && Distance(a, b) <= l.metres
 }
 
 // reach returns the corners of what the shape may reach, in degrees.

@@ -19,6 +19,7 @@ package hll
 import (
 	"encoding/binary"
 	"fmt"
+	"iter"
 	"math/bits"
 	"slices"
 	"strings"
@@ -168,11 +169,9 @@ type run struct {
 
 func (k Sketch) runAt(at int) run {
 	b := k[at]
-	switch {
-	case b >= 0x80:
-		return run{b>>2&0x1f + 1, int(b&3) + 1, 1}
-	case b < 0x40:
-		return run{0, int(b) + 1, 1}
+	if b&0xc0 != 0x40 { // the two kinds of one byte alternate, so a branch would be mispredicted
+		valued := b >> 7
+		return run{(b>>2&0x1f + 1) & -valued, int(b&(0x3f^0x3c&-valued)) + 1, 1}
 	}
 	length := int(b&0x3f) << 8
 	if at+1 < len(k) {
@@ -316,6 +315,22 @@ func (k Sketch) MergeInto(all *Registers) bool {
 	}
 	k.mergeDense(all)
 	return true
+}
+
+// Above returns the registers that are higher than those of other, with their values.
+func (all *Registers) Above(other *Registers) iter.Seq2[int, byte] {
+	return func(yield func(int, byte) bool) {
+		for from := 0; from < registerCount; from += 8 {
+			if binary.LittleEndian.Uint64(all[from:]) == 0 {
+				continue
+			}
+			for i := from; i < from+8; i++ {
+				if all[i] > other[i] && !yield(i, all[i]) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // mergeDense is MergeInto for a dense sketch. It takes eight registers at a time, a byte each.
