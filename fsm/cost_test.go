@@ -53,3 +53,15 @@ func TestPfaddCopiesNoDenseSketch(t *testing.T) {
 		t.Errorf("PFADD allocates %d bytes", size/adds)
 	}
 }
+
+// A pipeline of PFADD and PFCOUNT needs no entry for each pair.
+func TestCountOfOneSketchJoinsWrites(t *testing.T) {
+	r := newRig(t)
+	for line, want := range map[string]bool{
+		"PFCOUNT a": true, "PFCOUNT a b": false, "GET a": true, "SMEMBERS a": false,
+	} {
+		if op := r.op(line); op.Spec.JoinsWrites(op.Args) != want {
+			t.Errorf("%s: want %v", line, want)
+		}
+	}
+}

@@ -25,7 +25,7 @@ func hyperloglogSpecs() []*Spec {
 			Keys: oneKey("RW insert"), Since: "2.8.9", Complexity: "O(N) for N elements",
 			Summary: "Adds elements to a HyperLogLog"},
 		{Name: "pfcount", Arity: -2, Flags: ReadOnly | MayReplicate,
-			Do: Parsed(parseSketches, runPfcount),
+			Do: Parsed(parseSketches, runPfcount), Bounded: countsOne,
 			Keys: []KeySpec{{
 				Flags: "RW access", Index: 1, Last: -1, Step: 1,
 				Notes: "RW because it may change the internal representation of the key, " +
@@ -115,7 +115,7 @@ func runPfadd(c *Ctx) {
 		c.W.Int(bitOf(addToDense(c, key, k)))
 		return
 	}
-	known := knownRegisters(k, len(c.Args))
+	known, whole := knownRegisters(k, len(c.Args))
 	for _, element := range c.Args[2:] {
 		register, n := hll.Observe(element)
 		if known != nil {
@@ -125,7 +125,10 @@ func runPfadd(c *Ctx) {
 			known[register] = n
 		}
 		countWalk(c, k)
-		old, ok := k.Register(register)
+		old, ok := byte(0), true // if the sketch is whole, the register is known to be lower
+		if !whole {
+			old, ok = k.Register(register)
+		}
 		if ok && old < n {
 			if !changed {
 				k, changed = slices.Clone(k), true
@@ -168,17 +171,17 @@ func addToDense(c *Ctx, key []byte, k hll.Sketch) (changed bool) {
 }
 
 // knownRegisters returns the registers of a sparse sketch, if that costs less than to walk over it
-// for each of so many elements, and nil otherwise. Those of a damaged sketch are all 0.
-func knownRegisters(k hll.Sketch, elements int) *hll.Registers {
+// for each of so many elements, and nil otherwise. Those of a sketch that is not whole are all 0.
+func knownRegisters(k hll.Sketch, elements int) (all *hll.Registers, whole bool) {
 	const few = 16
-	if elements <= few || k.Dense() {
-		return nil
+	if elements <= few {
+		return nil, false
 	}
-	all := new(hll.Registers)
-	if !k.MergeInto(all) {
+	all = new(hll.Registers)
+	if whole = k.MergeInto(all); !whole {
 		clear(all[:])
 	}
-	return all
+	return all, whole
 }
 
 // countWalk counts the work of finding a register: a sparse sketch is walked from its start.
@@ -192,6 +195,8 @@ func parseSketches(a *Args) (keys [][]byte) {
 	a.LimitRepeatedKeys(a.All[1:])
 	return a.All[1:]
 }
+
+func countsOne(args [][]byte) bool { return len(args) == 2 }
 
 func runPfcount(c *Ctx, keys [][]byte) {
 	if c.TooLong(len(keys) * sketchSteps) {

@@ -30,6 +30,9 @@ type Spec struct {
 	// Waits reports whether a command with the flag Blocking may wait with these arguments; nil:
 	// with any.
 	Waits func(args [][]byte) bool
+	// Bounded reports whether a read without the flag Fast takes a short time with these arguments,
+	// whatever its keys hold; nil: never.
+	Bounded func(args [][]byte) bool
 
 	Do    Handler       // empty: the frontend runs it
 	Level slotmap.Level // cluster level from which the command may be in an entry; 0: any
@@ -56,6 +59,11 @@ func (s *Spec) Runs() bool { return s.Do.run != nil }
 
 // Quick reports whether the command takes a short time, whatever its arguments and keys.
 func (s *Spec) Quick() bool { return s.quick }
+
+// JoinsWrites reports whether a read is short enough to run between the writes of an entry.
+func (s *Spec) JoinsWrites(args [][]byte) bool {
+	return s.Flags.Has(Fast) || s.Bounded != nil && s.Bounded(args)
+}
 
 // MayWait reports whether a command with these arguments may let its client wait.
 func (s *Spec) MayWait(args [][]byte) bool {
@@ -100,7 +108,7 @@ const (
 	AllowBusy                        // allowed while a script is running too long
 
 	// AllSlots marks a command without key arguments that touches the whole key
-	// space (KEYS, SCAN, DBSIZE, RANDOMKEY, FLUSHALL): it needs every slot's lock.
+	// space (KEYS, SCAN, DBSIZE, RANDOMKEY, FLUSHALL).
 	AllSlots
 	// AllDatabases marks a command that touches the keys of all databases (FLUSHALL).
 	AllDatabases

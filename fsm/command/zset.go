@@ -792,7 +792,7 @@ func runZrangestore(c *Ctx, o zrangeOptions) {
 		from, to = o.taken(z)
 	}
 	stored, ok := build(c, to-from, func() *keyspace.ZSet {
-		stored := keyspace.NewZSet()
+		stored := keyspace.NewZSetFor(to - from)
 		if from < to {
 			z.Range(from, to, func(member []byte, score float64) bool {
 				stored.Set(member, score)

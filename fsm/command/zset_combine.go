@@ -363,8 +363,9 @@ func storeZcombined(f zcombine, over walk, form combineForm, e Event) Handler {
 			return
 		}
 		stored, ok := build(c, stepsOver(over, sources, zsource.size), func() *keyspace.ZSet {
-			stored := keyspace.NewZSet()
-			for _, m := range o.combined(f, sources) {
+			all := o.combined(f, sources)
+			stored := keyspace.NewZSetFor(len(all))
+			for _, m := range all {
 				stored.Set(m.name, m.score)
 			}
 			return stored

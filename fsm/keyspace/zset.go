@@ -30,6 +30,16 @@ var (
 // NewZSet returns an empty sorted set.
 func NewZSet() *ZSet { return &ZSet{} }
 
+// NewZSetFor is NewZSet for n different members that will be added in their order. It has its last
+// form at once, and ends up as the same set.
+func NewZSetFor(n int) *ZSet {
+	z := NewZSet()
+	if n > blockMembers {
+		z.SetSticky()
+	}
+	return z
+}
+
 // Len returns the number of members.
 func (z *ZSet) Len() int {
 	if z.large != nil {

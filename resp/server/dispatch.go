@@ -474,7 +474,7 @@ func (q *call) runData(c *Conn) {
 		q.forwardRead(c)
 		return
 	}
-	if !q.write && (q.replica || !q.spec.Flags.Has(command.Fast)) {
+	if !q.write && (q.replica || !q.spec.JoinsWrites(q.args)) {
 		c.pipeline.commit()
 	}
 	if !q.write && c.pipeline.empty() {

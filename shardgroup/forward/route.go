@@ -78,7 +78,7 @@ func (j *job) cut(m *slotmap.Map, group slotmap.GroupID) {
 		if op.Place != nil {
 			continue
 		}
-		fits := op.IsWrite() == j.writes || j.writes && op.Spec.Flags.Has(command.Fast)
+		fits := op.IsWrite() == j.writes || j.writes && op.Spec.JoinsWrites(op.Args)
 		if !fits || beginsPiece(op) {
 			return
 		}

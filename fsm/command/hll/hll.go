@@ -167,17 +167,24 @@ type run struct {
 	size   int // in bytes
 }
 
-func (k Sketch) runAt(at int) run {
-	b := k[at]
+func (k Sketch) runAt(at int) (r run) {
+	r.length, r.size = k.spanAt(at)
+	if b := k[at]; b >= 0x80 {
+		r.value = b>>2&0x1f + 1
+	}
+	return r
+}
+
+// spanAt returns the length and the size of a run. It is small enough to be inlined into walks.
+func (k Sketch) spanAt(at int) (length, size int) {
+	b := int(k[at])
 	if b&0xc0 != 0x40 { // the two kinds of one byte alternate, so a branch would be mispredicted
-		valued := b >> 7
-		return run{(b>>2&0x1f + 1) & -valued, int(b&(0x3f^0x3c&-valued)) + 1, 1}
+		return b&(0x3f-b>>7*0x3c) + 1, 1
 	}
-	length := int(b&0x3f) << 8
-	if at+1 < len(k) {
-		length |= int(k[at+1])
+	if b = b & 0x3f << 8; at+1 < len(k) {
+		b |= int(k[at+1])
 	}
-	return run{0, length + 1, 2}
+	return b + 1, 2
 }
 
 // appendRun adds a run, unless it has no registers.
@@ -198,12 +205,12 @@ func appendRun(b []byte, value byte, length int) []byte {
 func (k Sketch) findRun(i int) (before, at, first int) {
 	before, at = sketchHeader, sketchHeader
 	for at < len(k) {
-		r := k.runAt(at)
-		if i < first+r.length {
+		length, size := k.spanAt(at)
+		if i < first+length {
 			break
 		}
-		first += r.length
-		before, at = at, at+r.size
+		first += length
+		before, at = at, at+size
 	}
 	return before, min(at, len(k)), first
 }
