@@ -124,7 +124,7 @@ func (c *committer) submit(t *Tunnel, requests []*fsm.Request, tell []func(err e
 	case len(taken) == 0:
 		c.wakeExpire()
 	case slices.ContainsFunc(taken, evaluates), c.clock.jumpedAhead(): // propose may take long
-		c.wg.Go(func() { c.proposed <- c.propose(taken) })
+		c.slow <- taken
 	default:
 		c.proposed <- c.propose(taken)
 	}
@@ -147,8 +147,8 @@ func (c *committer) getPending(r *fsm.Request) *pending {
 
 // propose makes one entry of the first requests of taken and hands it to Raft; those that do not
 // fit go back to the queue. It returns nil if it proposed nothing. The goroutine that took the
-// requests out of the queue calls it. No second entry is made until the commit loop knows the
-// outcome of this one.
+// requests out of the queue calls it, or the commit loop in its place. No second entry is made
+// until the commit loop knows the outcome of this one.
 func (c *committer) propose(taken []*pending) *batch {
 	if c.clock.jumpedAhead() {
 		c.awaitMedian()

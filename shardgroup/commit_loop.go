@@ -21,7 +21,8 @@ import (
 //     next entry (queue.arm). The connection whose request is the last of them takes all requests
 //     out and makes the entry itself (propose), so that no goroutine has to wake up in between.
 //     If they do not come in time the loop makes the entry of those that are there. The timer
-//     starts when the first request arrives.
+//     starts when the first request arrives. The loop also makes entries that may take long, for
+//     callers of Submit: its stack has grown to what scripts need.
 //  4. propose runs scripts (scripts.go), encodes the requests, and hands the entry to Raft.
 //  5. The entry is applied. On this member the applier finds the batch again (member.Apply), writes
 //     the replies into the connections' buffers, and wakes those who wait in Do.
@@ -47,9 +48,10 @@ type committer struct {
 	proposals atomic.Uint64
 	queue     *queue
 	inflight  *inflight
-	proposed  chan *batch // passes the result of propose to the commit loop; capacity 1
-	enc       fsm.Encoder // used only within propose, which never runs twice at once
-	spare     *batch      // a finished batch for propose to reuse
+	proposed  chan *batch     // passes the result of propose to the commit loop; capacity 1
+	slow      chan []*pending // or the requests, for the loop to propose; capacity 1
+	enc       fsm.Encoder     // used only within propose, which never runs twice at once
+	spare     *batch          // a finished batch for propose to reuse
 	pool      sync.Pool
 	expiring  atomic.Bool   // the timer of expire is running
 	waits     chan struct{} // wakes expire; capacity 1
@@ -61,7 +63,7 @@ func newCommitter(p *proposer, clocks *timekeeper, space *diskSpace, d *Deps) *c
 	return &committer{
 		proposer: p, awaitMedian: clocks.awaitMedian, lacksSpace: space.lacksSpace, memory: d.Memory,
 		queue: q, inflight: &inflight{queue: q}, proposed: make(chan *batch, 1),
-		waits: make(chan struct{}, 1), waited: make(chan struct{}, 1),
+		slow: make(chan []*pending, 1), waits: make(chan struct{}, 1), waited: make(chan struct{}, 1),
 	}
 }
 
@@ -137,24 +139,31 @@ func (l *commitLoop) next() (b *batch, open bool) {
 		l.pacer.gathered(len(taken) - waited)
 		return l.c.propose(taken), true
 	}
+	b, open = l.await()
+	if b != nil {
+		l.pacer.gathered(len(b.pendings) - waited)
+	}
+	return b, open
+}
+
+// await waits until the armed queue has yielded an entry. Its results are those of next.
+func (l *commitLoop) await() (b *batch, open bool) {
 	defer l.timer.Stop()
-	for {
+	for stop := l.c.stop; ; {
 		select {
 		case b := <-l.c.proposed:
-			if b != nil {
-				l.pacer.gathered(len(b.pendings) - waited)
-			}
 			return b, true
+		case taken := <-l.c.slow:
+			return l.c.propose(taken), true
 		case <-l.timer.C:
-			if taken := q.takeArmed(); len(taken) > 0 {
-				l.pacer.gathered(len(taken) - waited)
+			if taken := l.c.queue.takeArmed(); len(taken) > 0 {
 				return l.c.propose(taken), true
 			}
-		case <-l.c.stop:
-			if q.finished() {
+		case <-stop:
+			if l.c.queue.finished() {
 				return nil, false
 			}
-			return <-l.c.proposed, true
+			stop = nil // somebody has taken requests
 		}
 	}
 }
