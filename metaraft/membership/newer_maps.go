@@ -121,41 +121,44 @@ const leaderlessChecks = 3
 // since the node would otherwise go on with old users and masters. Raft stands still then, so the
 // leader that it names may be a former one, even this node. Adopting a map needs no disk.
 func (ms *Membership) NewerMapLoop() {
-	leaderless := 0
+	leaderless, s := 0, new(mapSearch)
 	for process.Sleep(ms.Ctx, replica.UntilAligned(max(ms.NodeTimeout(), time.Second))) {
 		member := ms.topology.MetaMember()
 		if member != nil && member.Replica().MayBeStuck() {
-			ms.askPeersForMap(member)
+			ms.askPeersForMap(member, new(process.Rounds)) // any one of them may have the newest
 			continue
 		}
 		alone := len(ms.topology.Map().Nodes()) < 2
 		if member == nil || member.Leader() != "" && (alone || !ms.own.LeaderUnknown()) {
-			leaderless = 0
+			leaderless, s = 0, new(mapSearch)
 			continue
 		}
 		if leaderless++; leaderless >= leaderlessChecks {
-			ms.findNewerMap(member)
+			ms.findNewerMap(member, s)
 		}
 	}
 }
 
+// mapSearch says whom a node without a metadata leader asks next, for addresses and for maps.
+type mapSearch struct{ addresses, maps process.Rounds }
+
 // findNewerMap adopts the first newer map of this cluster that another node has. If a metadata
 // leader is known, only that node is asked.
-func (ms *Membership) findNewerMap(member *metaraft.Member) {
+func (ms *Membership) findNewerMap(member *metaraft.Member, s *mapSearch) {
 	if leader := ms.topology.Map().Node(ms.topology.MetaLeader()); leader != nil {
-		if m := ms.fetchMap(member, leader); m != nil {
+		if m, _ := ms.fetchMap(member, leader); m != nil {
 			ms.topology.Show(m)
 		}
 		return
 	}
 	// There may be a leader after all, if its address or this node's has changed.
-	ms.addresses.TellPeers()
-	// Each silent peer costs a time-out, which must not delay the next TellPeers. Only that call
+	ms.addresses.TellDuePeers(&s.addresses)
+	// Each silent peer costs a time-out, which must not delay the next exchange. Only that call
 	// tells a starting node of one that has joined meanwhile, before an operator recovers there.
 	if ms.searching.Start() {
 		ms.Background(func() {
 			defer ms.searching.Finish()
-			ms.askPeersForMap(member)
+			ms.askPeersForMap(member, &s.maps)
 		})
 	}
 	ms.Background(ms.askContactsForMap)
@@ -191,12 +194,15 @@ func latestMap(member *metaraft.Member, m *slotmap.Map) *slotmap.Map {
 }
 
 // askPeersForMap asks one node after the other, until it has adopted a newer map.
-func (ms *Membership) askPeersForMap(member *metaraft.Member) {
+func (ms *Membership) askPeersForMap(member *metaraft.Member, rounds *process.Rounds) {
+	due := rounds.Next()
 	for _, peer := range ms.topology.Map().Nodes() {
-		if peer.ID == ms.topology.Self() {
+		if peer.ID == ms.topology.Self() || !due(peer.ServerID()) {
 			continue
 		}
-		if m := ms.fetchMap(member, peer); m != nil {
+		m, nothing := ms.fetchMap(member, peer)
+		rounds.Note(peer.ServerID(), nothing)
+		if m != nil {
 			ms.Log.Info("another node has a newer map", "peer", peer.ID, "version", m.Version)
 			ms.topology.Show(m)
 			return
@@ -206,12 +212,15 @@ func (ms *Membership) askPeersForMap(member *metaraft.Member) {
 
 // fetchMap returns a peer's map, nil if it is not newer. It falls back to a call by address if
 // either node does not know the other's incarnation: the peer may have rejoined after losing its
-// data, or another process may have taken this node's place.
-func (ms *Membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slotmap.Map {
+// data, or another process may have taken this node's place. nothing reports that the peer has
+// answered, and has told of neither a map nor a leader.
+func (ms *Membership) fetchMap(
+	member *metaraft.Member, peer *slotmap.Node,
+) (_ *slotmap.Map, nothing bool) {
 	version := ms.topology.Map().Version
 	m, err := member.FetchMap(ms.Ctx, peer.ServerID(), version, ms.ContactTimeout())
-	if err == nil {
-		ms.askForMetaLeader(peer)
+	if err == nil && !ms.askForMetaLeader(peer) && m == nil {
+		return nil, true
 	}
 	denied := errors.Is(err, bus.ErrDenied)
 	if denied || errors.Is(err, bus.ErrWrongIncarnation) {
@@ -219,31 +228,32 @@ func (ms *Membership) fetchMap(member *metaraft.Member, peer *slotmap.Node) *slo
 	}
 	now := ms.topology.Map()
 	if err != nil || m == nil || m.ClusterID != now.ClusterID || m.Version <= now.Version {
-		return nil
+		return nil, false
 	}
 	if denied {
 		me := ms.identity.Record()
 		if n := m.Node(me.Node); n != nil && n.Incarnation != me.Incarnation {
 			ms.logOutdated()
 		}
-		return nil
+		return nil, false
 	}
-	return m
+	return m, false
 }
 
 // askForMetaLeader notes if a peer knows a metadata leader, while this node knows neither that one
 // nor its own group's. See topology.Topology.GetsMapUpdates.
-func (ms *Membership) askForMetaLeader(peer *slotmap.Node) {
+func (ms *Membership) askForMetaLeader(peer *slotmap.Node) (noted bool) {
 	if ms.topology.MetaLeader() != "" || !ms.own.LeaderUnknown() {
-		return
+		return false
 	}
 	ctx, cancel := context.WithTimeout(ms.Ctx, ms.ContactTimeout())
 	defer cancel()
 	addr := ms.addresses.BusAddr(peer)
 	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: positionOnly})
-	if err == nil && state.Leader != "" {
+	if noted = err == nil && state.Leader != ""; noted {
 		ms.topology.NotePeerKnowsLeader()
 	}
+	return noted
 }
 
 // mapAtAddress is the committed map of whichever member of the cluster listens at addr, nil if it

@@ -27,7 +27,7 @@ import (
 //
 // The map has every node's address, so the metadata leader, which would have to commit the new one,
 // calls the node at the old one. Therefore the node tells its peers directly: it exchanges all
-// known addresses with each of them (SwapAddresses), a call that needs only the cluster's key. From
+// known addresses with each of them (exchange.go), by calls that need only the cluster's key. From
 // then on the peers, including the leader, use the new address, and the node has the map changed as
 // usual (putInMap). It repeats the exchange until the map shows the new address, and also while it
 // knows no metadata leader; so nodes that have moved at the same time find each other through a
@@ -41,8 +41,6 @@ import (
 // itself assigns numbers: one more than the greatest that it has assigned or heard from a peer.
 
 const (
-	// methodAddresses exchanges lists of nodes, of which only the addresses are used.
-	methodAddresses = "node.addresses"
 	// MethodNodeInfo asks a node to describe itself, and MethodWho only for its ids. Package
 	// membership answers both, also to callers that are not in the map.
 	MethodNodeInfo = "node.hello"
@@ -90,7 +88,10 @@ func NewAddresses(p *process.Process, i *identity.Identity, t *Topology) (*Addre
 }
 
 // HandleCalls registers what this package answers on the bus.
-func (v *Addresses) HandleCalls() { v.Bus.HandleReturning(methodAddresses, v.serveAddresses) }
+func (v *Addresses) HandleCalls() {
+	v.Bus.HandleReturning(methodAddresses, v.serveAddresses)
+	v.Bus.HandleReturning(methodCompare, v.serveCompare)
+}
 
 // Describe is a node for the map; host is where its process is reached.
 func Describe(c *config.Config, r *identity.Record, a config.Announce, host string) slotmap.Node {
@@ -209,82 +210,24 @@ func (v *Addresses) lastTold(known *slotmap.Node, r *identity.Record) *slotmap.N
 	return last
 }
 
-// list returns the nodes of the map with the newest addresses known.
-func (v *Addresses) list() (list []*slotmap.Node) {
+// known returns the nodes of the map with the newest addresses that this node has heard of.
+func (v *Addresses) known() (list []*slotmap.Node) {
 	for _, node := range v.topology.Map().Nodes() {
-		if node.ID == v.topology.Self() {
-			list = append(list, v.present(node))
-		} else {
-			list = append(list, v.Newest(node))
-		}
+		list = append(list, v.Newest(node))
 	}
 	return list
 }
 
-// SwapAddresses tells the member of this cluster at addr all addresses, and learns those that it
-// knows. limit bounds the call.
-func (v *Addresses) SwapAddresses(ctx context.Context, addr string, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	if err := v.learnHost(ctx, addr); err != nil {
-		return err
+// list is known, with this node's present address.
+func (v *Addresses) list() []*slotmap.Node {
+	nodes, self := v.topology.Map().Nodes(), v.topology.Self()
+	list := make([]*slotmap.Node, len(nodes))
+	for i, node := range nodes {
+		if list[i] = v.Newest(node); node.ID == self {
+			list[i] = v.present(node)
+		}
 	}
-	return v.sendAddresses(ctx, addr, v.list())
-}
-
-// sendAddresses sends the addresses of nodes to the member at addr. That answers with all addresses
-// that it knows, which are recorded here.
-func (v *Addresses) sendAddresses(ctx context.Context, addr string, nodes []*slotmap.Node) error {
-	body, err := json.Marshal(nodes)
-	if err != nil {
-		return err
-	}
-	answer, err := v.Bus.CallMember(ctx, addr, methodAddresses, body)
-	if err != nil {
-		return err
-	}
-	return v.learnAddresses(answer)
-}
-
-// errOwnCall is returned when a node calls a peer's address, and has that address itself by now. An
-// answer would count as the peer's.
-var errOwnCall = errors.New("the caller has the id of this node")
-
-// serveAddresses is the other side of SwapAddresses.
-func (v *Addresses) serveAddresses(
-	_ context.Context, from bus.Identity, body []byte,
-) ([]byte, error) {
-	if slotmap.NodeID(from.Node) == v.topology.Self() {
-		return nil, errOwnCall
-	}
-	if err := v.learnAddresses(body); err != nil {
-		return nil, err
-	}
-	return json.Marshal(v.list())
-}
-
-func decodeAddresses(body []byte) (told []*slotmap.Node, err error) {
-	if err := json.Unmarshal(body, &told); err != nil {
-		return nil, fmt.Errorf("malformed list of addresses: %w", err)
-	}
-	if slices.Contains(told, nil) {
-		return nil, errors.New("malformed list of addresses")
-	}
-	return told, nil
-}
-
-// learnAddresses learns an encoded list of addresses.
-func (v *Addresses) learnAddresses(body []byte) error {
-	told, err := decodeAddresses(body)
-	if err != nil {
-		return err
-	}
-	v.noteContacts(told)
-	for _, n := range v.learn(v.topology.Map(), told) {
-		// If that machine is switched off, each open connection would cost a time-out.
-		v.Bus.Disconnect(n.ServerID(), n.BusAddr())
-	}
-	return nil
+	return list
 }
 
 // noteContacts keeps the bus addresses of live members that the map lacks. A node that has to
@@ -351,35 +294,6 @@ func (v *Addresses) expectPeers() {
 // NamedAddr is the bus address of a node by its hostname.
 func NamedAddr(n *slotmap.Node) string {
 	return net.JoinHostPort(n.Hostname, strconv.Itoa(n.ClientBusPort()))
-}
-
-// TellPeers exchanges addresses with all reachable peers, and with the members at more. It returns
-// the addresses that have answered.
-func (v *Addresses) TellPeers(more ...string) (answered []string) {
-	var mu sync.Mutex // guards answered
-	process.CallAll(append(v.PeerAddrs(), more...), func(addr string) {
-		if v.SwapAddresses(v.Ctx, addr, v.ContactTimeout()) == nil {
-			mu.Lock()
-			defer mu.Unlock()
-			answered = append(answered, addr)
-		}
-	})
-	return answered
-}
-
-// TellPeersWhile runs load, and meanwhile calls the peers whenever no metadata leader is known. One
-// that has missed this node's join would otherwise be recovered without it.
-func (v *Addresses) TellPeersWhile(load func()) {
-	loading, stop := context.WithCancel(v.Ctx)
-	defer stop()
-	v.Background(func() {
-		for process.Sleep(loading, time.Second) {
-			if v.topology.MetaLeader() == "" {
-				v.TellPeers()
-			}
-		}
-	})
-	load()
 }
 
 // PublishAddress keeps this node's address in the map up to date until the node stops.

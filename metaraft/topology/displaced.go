@@ -3,7 +3,6 @@ package topology
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft/process"
@@ -40,16 +39,23 @@ func (t *Topology) doubtsAddress(n *slotmap.Node) bool {
 
 // DisplacedLoop keeps Displaced up to date, until the node stops.
 func (v *Addresses) DisplacedLoop() {
+	var rounds process.Rounds
 	for process.Sleep(v.Ctx, replica.UntilAligned(max(v.NodeTimeout(), time.Second))) {
-		v.topology.foreignAddrs.Store(new(v.findForeignAddrs()))
+		if v.topology.MetaLeader() != "" {
+			rounds.Reset()
+		}
+		v.topology.foreignAddrs.Store(new(v.findForeignAddrs(&rounds)))
 	}
 }
 
 // findForeignAddrs returns the bus addresses of the displaced nodes.
-func (v *Addresses) findForeignAddrs() (addrs []string) {
-	m := v.topology.Map()
-	doubted := func(n *slotmap.Node) bool { return v.topology.doubtsAddress(n) && getsClients(m, n) }
-	for _, n := range ProbeNodes(m, doubted, v.askIfDisplaced) {
+func (v *Addresses) findForeignAddrs(rounds *process.Rounds) (addrs []string) {
+	m, due := v.topology.Map(), v.DueOrDisconnected(rounds)
+	doubted := func(n *slotmap.Node) bool {
+		return v.topology.doubtsAddress(n) && getsClients(m, n) && due(n)
+	}
+	ask := func(n *slotmap.Node) bool { return v.askIfDisplaced(n, rounds) }
+	for _, n := range ProbeNodes(m, doubted, ask) {
 		if !v.topology.Displaced(n) {
 			v.Log.Warn("a node of another cluster has a peer's address: clients are not sent there",
 				"peer", n.ID, "address", n.BusAddr())
@@ -59,23 +65,30 @@ func (v *Addresses) findForeignAddrs() (addrs []string) {
 	return addrs
 }
 
+// DueOrDisconnected begins a round, by server ids. A node rests only while a connection with it is
+// open, and its address is the map's. So one whose process ends is asked in the next round.
+func (v *Addresses) DueOrDisconnected(rounds *process.Rounds) func(*slotmap.Node) bool {
+	due := rounds.Next()
+	return func(n *slotmap.Node) bool {
+		id := n.ServerID()
+		return due(id) || v.Newest(n) != n || !v.Bus.IsConnected(id)
+	}
+}
+
 // ProbeNodes runs probe for the chosen nodes, all at once, and returns those for which it is true.
 func ProbeNodes(m *slotmap.Map, chosen, probe func(*slotmap.Node) bool) (found []*slotmap.Node) {
-	var wg sync.WaitGroup
-	var mu sync.Mutex // guards found
+	var nodes []*slotmap.Node
 	for _, n := range m.Nodes() {
-		if !chosen(n) {
-			continue
+		if chosen(n) {
+			nodes = append(nodes, n)
 		}
-		wg.Go(func() {
-			if probe(n) {
-				mu.Lock()
-				defer mu.Unlock()
-				found = append(found, n)
-			}
-		})
 	}
-	wg.Wait()
+	hits, _ := process.AskAll(nodes, func(n *slotmap.Node) (bool, error) { return probe(n), nil })
+	for i, n := range nodes {
+		if hits[i] {
+			found = append(found, n)
+		}
+	}
 	return found
 }
 
@@ -85,10 +98,11 @@ func getsClients(m *slotmap.Map, n *slotmap.Node) bool {
 }
 
 // askIfDisplaced asks whether a node of another cluster is at a node's address.
-func (v *Addresses) askIfDisplaced(n *slotmap.Node) bool {
+func (v *Addresses) askIfDisplaced(n *slotmap.Node, rounds *process.Rounds) bool {
 	ctx, cancel := context.WithTimeout(v.Ctx, v.ContactTimeout())
 	defer cancel()
 	foreign, err := v.Bus.IsForeign(ctx, n.BusAddr(), n.ServerID())
+	rounds.Note(n.ServerID(), err == nil && !foreign)
 	if err != nil { // the other cluster's node may only be slow, or restarting
 		return v.topology.Displaced(n)
 	}

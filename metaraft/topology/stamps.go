@@ -2,6 +2,7 @@ package topology
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -82,21 +83,25 @@ func (v *Addresses) AwaitsPeer() bool {
 func (v *Addresses) GreetPeers() (passed bool) {
 	needsNone := !v.AwaitsPeer()
 	var mu sync.Mutex // guards answered
-	var answered []string
+	answered, known := map[string][]*slotmap.Node{}, v.known()
 	process.CallAll(append(v.PeerAddrs(), v.Contacts()...), func(addr string) {
 		ctx, cancel := v.DialForDeadline(addr, GreetTimeout)
 		defer cancel()
-		if v.sendAddresses(ctx, addr, nil) == nil {
+		if theirs, err := v.compare(ctx, addr, known); err == nil {
 			mu.Lock()
 			defer mu.Unlock()
-			answered = append(answered, addr)
+			answered[addr] = theirs
 		}
 	})
 	if v.Err() != nil {
 		return false
 	}
-	process.CallAll(answered, func(addr string) {
-		_ = v.SwapAddresses(v.Ctx, addr, process.CallTimeout)
+	process.CallAll(slices.Sorted(maps.Keys(answered)), func(addr string) {
+		ctx, cancel := context.WithTimeout(v.Ctx, process.CallTimeout)
+		defer cancel()
+		if v.learnHost(ctx, addr) == nil {
+			_ = v.sendNews(ctx, addr, process.CallTimeout, answered[addr])
+		}
 	})
 	return needsNone || len(answered) > 0
 }

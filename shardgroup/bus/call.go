@@ -62,6 +62,14 @@ func (b *Bus) Call(ctx context.Context, serverID, name string, body []byte) ([]b
 	}
 }
 
+// IsConnected reports whether an earlier Call has left an open connection with a member.
+func (b *Bus) IsConnected(serverID string) bool {
+	b.callers.mu.Lock()
+	rc := b.callers.routes[route{serverID: serverID}]
+	b.callers.mu.Unlock()
+	return rc != nil && rc.live() != nil
+}
+
 // Fetch is Call for a method that only reads, and whose answer may be long. It gives up after
 // limit, unless an answer is arriving then: its own, or an earlier one that its own waits behind.
 // In that case it waits as long again. Small calls use another connection.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/metaraft/process"
+	"github.com/redoubtdb/redoubt/metaraft/topology"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/resp/server/health"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
@@ -22,6 +23,7 @@ import (
 //
 // While there is a metadata leader, the map's marks say who is down, and the monitor calls nobody.
 // Without one the marks stand still, so each node probes the others until there is a leader again.
+// In a large cluster they take turns (process.Rounds).
 
 // methodReport takes nothing, and answers a health.Report that is not judged.
 const methodReport = "node.report"
@@ -150,44 +152,48 @@ func (mo *monitor) join() *gathering {
 // gather makes a survey.
 func (mo *monitor) gather() *health.Survey {
 	o := mo.observe(mo.report()) // all reports are of about the same moment
-	answers, silent := mo.callAll(o.Map, methodReport)
-	o.Silent, o.Forgotten = silent, mo.node.topology.ForgottenNodes()
-	for id, answer := range answers {
+	var mu sync.Mutex            // guards o.Reports
+	all := func(*slotmap.Node) bool { return true }
+	o.Silent = mo.findSilent(o.Map, all, func(peer *slotmap.Node) bool {
+		answer, heard := mo.call(peer, methodReport)
 		if r := new(health.Report); json.Unmarshal(answer, r) == nil {
-			o.Reports[id] = r
+			mu.Lock()
+			defer mu.Unlock()
+			o.Reports[peer.ID] = r
 		}
-	}
+		return heard
+	})
+	o.Forgotten = mo.node.topology.ForgottenNodes()
 	return health.Judge(o)
 }
 
-// callAll calls all other nodes at once. A node that lacks the method is not silent, and its answer
-// is empty.
-func (mo *monitor) callAll(
-	m *slotmap.Map, method string,
-) (answers map[slotmap.NodeID][]byte, silent []slotmap.NodeID) {
-	n := mo.node
-	ctx, cancel := context.WithTimeout(n.Ctx, answerTimeout)
-	defer cancel()
-	answers = map[slotmap.NodeID][]byte{}
-	var mu sync.Mutex // guards answers and silent
-	var calls sync.WaitGroup
-	for _, peer := range m.Nodes() {
-		if peer.ID == n.topology.Self() {
-			continue
-		}
-		calls.Go(func() {
-			answer, err := n.Bus.Call(ctx, peer.ServerID(), method, nil)
-			mu.Lock()
-			defer mu.Unlock()
-			if err == nil || errors.Is(err, bus.ErrNoMethod) {
-				answers[peer.ID] = answer
-			} else {
-				silent = append(silent, peer.ID)
-			}
-		})
+// probe returns the nodes that miss a round of probes.
+func (mo *monitor) probe(rounds *process.Rounds) []slotmap.NodeID {
+	due := mo.node.addresses.DueOrDisconnected(rounds)
+	return mo.findSilent(mo.node.topology.Map(), due, func(peer *slotmap.Node) bool {
+		_, heard := mo.call(peer, methodProbe)
+		rounds.Note(peer.ServerID(), heard)
+		return heard
+	})
+}
+
+// findSilent asks the chosen ones of the other nodes, and returns those that were not heard.
+func (mo *monitor) findSilent(
+	m *slotmap.Map, chosen, ask func(*slotmap.Node) bool,
+) (silent []slotmap.NodeID) {
+	other := func(n *slotmap.Node) bool { return n.ID != mo.node.topology.Self() && chosen(n) }
+	for _, n := range topology.ProbeNodes(m, other, func(n *slotmap.Node) bool { return !ask(n) }) {
+		silent = append(silent, n.ID)
 	}
-	calls.Wait()
-	return answers, silent
+	return silent
+}
+
+// call calls a node. One that lacks the method is heard too, and its answer is empty.
+func (mo *monitor) call(peer *slotmap.Node, method string) (answer []byte, heard bool) {
+	ctx, cancel := context.WithTimeout(mo.node.Ctx, answerTimeout)
+	defer cancel()
+	answer, err := mo.node.Bus.Call(ctx, peer.ServerID(), method, nil)
+	return answer, err == nil || errors.Is(err, bus.ErrNoMethod)
 }
 
 // serveReport answers methodReport, also while the node starts: one without the method would be
@@ -203,6 +209,7 @@ func (mo *monitor) serveReport(context.Context, bus.Identity, []byte) ([]byte, e
 // watchLoop probes the other nodes if it must, and gives this node's findings to the journal.
 func (mo *monitor) watchLoop() {
 	n, led := mo.node, true
+	var rounds process.Rounds
 	unknown, counted := int64(0), time.Now()
 	mo.journal.Note(time.Now(), n.topology.Map(), nil, n.NodeTimeout())
 	for process.Sleep(n.Ctx, replica.UntilAligned(watchInterval)) {
@@ -210,9 +217,9 @@ func (mo *monitor) watchLoop() {
 		if meta := n.topology.MetaMember(); meta != nil && meta.HeardLeader() != "" {
 			led = true
 			mo.silent.Store(nil)
+			rounds.Reset()
 		} else if led = false; !ledBefore { // an election is no reason
-			_, silent := mo.callAll(n.topology.Map(), methodProbe)
-			mo.silent.Store(&silent)
+			mo.silent.Store(new(mo.probe(&rounds)))
 		}
 		if n.Ctx.Err() != nil {
 			return // the probes have failed because of that

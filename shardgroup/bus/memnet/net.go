@@ -25,6 +25,7 @@ type Net struct {
 	links     map[pair]*path
 	conns     map[*pipe]struct{} // one of the two ends of each live connection
 	nextPort  int
+	dials     int  // that have connected
 	hidden    bool // see HideProgress
 
 	noRefusals map[string]bool // by host: see DropRefusals
@@ -264,6 +265,13 @@ func (n *Net) resetWhere(hit func(*pipe) bool) {
 	}
 }
 
+// Dials returns how many connections have been made.
+func (n *Net) Dials() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.dials
+}
+
 // Conns counts the live connections.
 func (n *Net) Conns() int {
 	n.mu.Lock()
@@ -372,5 +380,6 @@ func (n *Net) connect(h *Host, l *listener) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Net: "mem", Addr: address(l.addr), Err: syscall.ECONNREFUSED}
 	}
 	n.conns[near] = struct{}{}
+	n.dials++
 	return near, nil
 }
