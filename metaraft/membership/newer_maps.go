@@ -51,7 +51,7 @@ func (ms *Membership) FetchMapAtStart() {
 	ms.askOthers(saved, func(n *slotmap.Node) {
 		// Call by address: after a loss of data this node's incarnation is not in the peer's map.
 		addr := ms.addresses.BusAddr(n)
-		ctx, cancel := ms.DialForDeadline(addr, StartMapTimeout)
+		ctx, cancel := ms.Bus.DialAhead(ms.Ctx, addr, StartMapTimeout)
 		defer cancel()
 		a, err := ms.metaStateAtAddress(ctx, addr, request)
 		mu.Lock()
@@ -121,7 +121,7 @@ const leaderlessChecks = 3
 // since the node would otherwise go on with old users and masters. Raft stands still then, so the
 // leader that it names may be a former one, even this node. Adopting a map needs no disk.
 func (ms *Membership) NewerMapLoop() {
-	leaderless, s := 0, new(mapSearch)
+	leaderless, rounds := 0, new(process.Rounds)
 	for process.Sleep(ms.Ctx, replica.UntilAligned(max(ms.NodeTimeout(), time.Second))) {
 		member := ms.topology.MetaMember()
 		if member != nil && member.Replica().MayBeStuck() {
@@ -130,21 +130,18 @@ func (ms *Membership) NewerMapLoop() {
 		}
 		alone := len(ms.topology.Map().Nodes()) < 2
 		if member == nil || member.Leader() != "" && (alone || !ms.own.LeaderUnknown()) {
-			leaderless, s = 0, new(mapSearch)
+			leaderless, rounds = 0, new(process.Rounds)
 			continue
 		}
 		if leaderless++; leaderless >= leaderlessChecks {
-			ms.findNewerMap(member, s)
+			ms.findNewerMap(member, rounds)
 		}
 	}
 }
 
-// mapSearch says whom a node without a metadata leader asks next, for addresses and for maps.
-type mapSearch struct{ addresses, maps process.Rounds }
-
 // findNewerMap adopts the first newer map of this cluster that another node has. If a metadata
 // leader is known, only that node is asked.
-func (ms *Membership) findNewerMap(member *metaraft.Member, s *mapSearch) {
+func (ms *Membership) findNewerMap(member *metaraft.Member, rounds *process.Rounds) {
 	if leader := ms.topology.Map().Node(ms.topology.MetaLeader()); leader != nil {
 		if m, _ := ms.fetchMap(member, leader); m != nil {
 			ms.topology.Show(m)
@@ -152,13 +149,13 @@ func (ms *Membership) findNewerMap(member *metaraft.Member, s *mapSearch) {
 		return
 	}
 	// There may be a leader after all, if its address or this node's has changed.
-	ms.addresses.TellDuePeers(&s.addresses)
+	ms.addresses.TellDuePeers()
 	// Each silent peer costs a time-out, which must not delay the next exchange. Only that call
 	// tells a starting node of one that has joined meanwhile, before an operator recovers there.
 	if ms.searching.Start() {
 		ms.Background(func() {
 			defer ms.searching.Finish()
-			ms.askPeersForMap(member, &s.maps)
+			ms.askPeersForMap(member, rounds)
 		})
 	}
 	ms.Background(ms.askContactsForMap)
@@ -248,8 +245,8 @@ func (ms *Membership) askForMetaLeader(peer *slotmap.Node) (noted bool) {
 	}
 	ctx, cancel := context.WithTimeout(ms.Ctx, ms.ContactTimeout())
 	defer cancel()
-	addr := ms.addresses.BusAddr(peer)
-	state, err := ms.metaStateAtAddress(ctx, addr, stateRequest{Scope: positionOnly})
+	state, err := decodeState(
+		ms.Bus.Call(ctx, peer.ServerID(), MethodMetaState, stateRequest{Scope: positionOnly}.encode()))
 	if noted = err == nil && state.Leader != ""; noted {
 		ms.topology.NotePeerKnowsLeader()
 	}
@@ -362,7 +359,11 @@ func (ms *Membership) askOthers(m *slotmap.Map, ask func(n *slotmap.Node)) {
 func (ms *Membership) metaStateAtAddress(
 	ctx context.Context, addr string, r stateRequest,
 ) (*metaState, error) {
-	body, err := ms.Bus.CallMember(ctx, addr, MethodMetaState, r.encode())
+	return decodeState(ms.Bus.CallMember(ctx, addr, MethodMetaState, r.encode()))
+}
+
+// decodeState returns the state that a call of MethodMetaState has answered.
+func decodeState(body []byte, err error) (*metaState, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -144,7 +144,7 @@ func callForInfo(ctx context.Context, call addrCall, addr, method string) (nodeI
 
 // inquire calls MethodNodeInfo at addr; the result is empty if nobody answers soon.
 func (ms *Membership) inquire(addr string, call addrCall) nodeInfo {
-	ctx, cancel := ms.DialForDeadline(addr, topology.GreetTimeout)
+	ctx, cancel := ms.Bus.DialAhead(ms.Ctx, addr, topology.GreetTimeout)
 	defer cancel()
 	them, _ := callForInfo(ctx, call, addr, topology.MethodNodeInfo)
 	return them

@@ -127,7 +127,7 @@ func (ms *Membership) leave(ctx context.Context) error {
 		m, self, member := ms.topology.Map(), ms.topology.Self(), ms.topology.MetaMember()
 		if me := m.Node(self); me == nil || me.Leaving {
 			if member != nil { // its log may end before the entry that removes this node
-				ms.findNewerMap(member, new(mapSearch))
+				ms.findNewerMap(member, new(process.Rounds))
 			}
 		} else if errors.Is(ms.changeBriefly(ctx, m.SetLeaving(self)), slotmap.ErrLastHolder) {
 			switch err := ms.GiveBack(ctx, m, m.Ranges(me.Group)); {

@@ -180,24 +180,6 @@ func (p *Process) FreeSpace() int64 {
 	return persistence.UnlimitedSpace
 }
 
-// DialForDeadline returns the context for one call to addr. It measures the round trip by dialing,
-// so that a distant node gets the time that it needs, and a silent address costs only timeout. If
-// that fails, the context has ended.
-func (p *Process) DialForDeadline(
-	addr string, timeout time.Duration,
-) (context.Context, context.CancelFunc) {
-	const maxRoundTrips = 8 // of a call on a new connection, with TLS
-	dialing, stop := context.WithTimeout(p.Ctx, timeout)
-	defer stop()
-	began := time.Now()
-	c, err := p.Deps.Bus.Dial(dialing, addr)
-	if err != nil {
-		return dialing, stop
-	}
-	_ = c.Close()
-	return context.WithTimeout(p.Ctx, timeout+maxRoundTrips*time.Since(began))
-}
-
 // Password is what this node and one that is to join prove to each other.
 func (p *Process) Password() string {
 	s := p.Config.Load().Security

@@ -64,6 +64,8 @@ type Addresses struct {
 	topology *Topology
 	proposed atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 
+	told process.Rounds // by address: see TellDuePeers
+
 	// See stamps.go.
 	stamps   *identity.Stamps
 	startMap *slotmap.Map // with which this process has started
@@ -311,6 +313,7 @@ func (v *Addresses) PublishAddress() {
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
 			if v.topology.MetaLeader() != "" { // otherwise they are asked for newer maps
 				v.forgetContacts()
+				v.told.Reset()
 			}
 			select {
 			case <-v.Ctx.Done():

@@ -46,13 +46,14 @@ func (v *Addresses) TellPeers(more ...string) (answered []string) {
 	return answered
 }
 
-// TellDuePeers is TellPeers for a loop that runs while no metadata leader is known.
-func (v *Addresses) TellDuePeers(rounds *process.Rounds) {
-	due := rounds.Next()
+// TellDuePeers is TellPeers for a loop that runs while no metadata leader is known. A peer
+// rests once it is found to know the same: here, in GreetPeers, or by a call of its own.
+func (v *Addresses) TellDuePeers() {
+	due := v.told.Next()
 	addrs := slices.DeleteFunc(v.PeerAddrs(), func(addr string) bool { return !due(addr) })
 	process.CallAll(addrs, func(addr string) {
 		same, _ := v.swap(v.Ctx, addr, v.ContactTimeout())
-		rounds.Note(addr, same)
+		v.told.Note(addr, same)
 	})
 }
 
@@ -62,10 +63,9 @@ func (v *Addresses) TellPeersWhile(load func()) {
 	loading, stop := context.WithCancel(v.Ctx)
 	defer stop()
 	v.Background(func() {
-		var rounds process.Rounds
 		for process.Sleep(loading, time.Second) {
 			if v.topology.MetaLeader() == "" {
-				v.TellDuePeers(&rounds)
+				v.TellDuePeers()
 			}
 		}
 	})
@@ -98,7 +98,7 @@ func (v *Addresses) swap(
 	if err != nil {
 		return false, err
 	}
-	return bytes.Equal(digest(list), digest(theirs)), v.sendNews(ctx, addr, limit, theirs)
+	return sameAddresses(list, theirs), v.sendNews(ctx, addr, limit, theirs)
 }
 
 // unpublished returns this node of a list, if its address there is newer than the map's.
@@ -189,10 +189,15 @@ func (v *Addresses) serveCompare(
 	if slotmap.NodeID(from.Node) == v.topology.Self() {
 		return nil, errOwnCall
 	}
-	if list := v.list(); !bytes.Equal(body, digest(list)) {
-		return json.Marshal(list)
+	list := v.list()
+	same := bytes.Equal(body, digest(list))
+	if n := v.topology.Map().ByServerID(from.ServerID()); n != nil {
+		v.told.Note(v.BusAddr(n), same)
 	}
-	return nil, nil
+	if same {
+		return nil, nil
+	}
+	return json.Marshal(list)
 }
 
 // digest is the same for two lists from which neither side can learn anything.
@@ -205,6 +210,8 @@ func digest(list []*slotmap.Node) []byte {
 	}
 	return h.Sum(nil)
 }
+
+func sameAddresses(a, b []*slotmap.Node) bool { return bytes.Equal(digest(a), digest(b)) }
 
 func decodeAddresses(body []byte) (told []*slotmap.Node, err error) {
 	if err := json.Unmarshal(body, &told); err != nil {

@@ -47,7 +47,7 @@ func (v *Addresses) loadStamps() (err error) {
 			return nil
 		},
 		Ask: func(addr string) (bus.Greeting, error) {
-			ctx, cancel := v.DialForDeadline(addr, GreetTimeout)
+			ctx, cancel := v.Bus.DialAhead(v.Ctx, addr, GreetTimeout)
 			defer cancel()
 			return v.Bus.AskStamp(ctx, addr)
 		},
@@ -85,7 +85,7 @@ func (v *Addresses) GreetPeers() (passed bool) {
 	var mu sync.Mutex // guards answered
 	answered, known := map[string][]*slotmap.Node{}, v.known()
 	process.CallAll(append(v.PeerAddrs(), v.Contacts()...), func(addr string) {
-		ctx, cancel := v.DialForDeadline(addr, GreetTimeout)
+		ctx, cancel := v.Bus.DialAhead(v.Ctx, addr, GreetTimeout)
 		defer cancel()
 		if theirs, err := v.compare(ctx, addr, known); err == nil {
 			mu.Lock()
@@ -100,6 +100,7 @@ func (v *Addresses) GreetPeers() (passed bool) {
 		ctx, cancel := context.WithTimeout(v.Ctx, process.CallTimeout)
 		defer cancel()
 		if v.learnHost(ctx, addr) == nil {
+			v.told.Note(addr, sameAddresses(v.list(), answered[addr]))
 			_ = v.sendNews(ctx, addr, process.CallTimeout, answered[addr])
 		}
 	})

@@ -323,6 +323,29 @@ func TestHandlerErrors(t *testing.T) {
 	})
 }
 
+// The dial that measures the round trip makes the connection for the call. One that no call has
+// used is closed.
+func TestDialAhead(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fleet) {
+		a, b := f.open("c", "a", "key"), f.open("c", "b", "key")
+		b.HandleReturning("back", echo)
+		for calls := range 3 {
+			before := f.net.Dials()
+			ctx, cancel := a.DialAhead(t.Context(), "b:17000", time.Second)
+			for range calls {
+				if _, err := a.CallMember(ctx, "b:17000", "back", nil); err != nil {
+					t.Error(err)
+				}
+			}
+			cancel()
+			synctest.Wait()
+			if dials := f.net.Dials() - before; dials != max(calls, 1) || f.net.Conns() != 0 {
+				t.Errorf("%d calls: %d dials, %d connections are left", calls, dials, f.net.Conns())
+			}
+		}
+	})
+}
+
 // A member that was away knows an address and no name: with the cluster's key it reaches what is
 // there for such members, and nothing else; without the key, or from another cluster, nothing.
 func TestReturningMember(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 )
 
@@ -53,8 +54,45 @@ func (b *Bus) noteDial(ctx context.Context, serverID, addr string) (context.Cont
 	}
 }
 
+// dialedAhead is a connection that DialAhead has made. Its key in a context is a nil pointer.
+type dialedAhead struct {
+	addr string
+	link atomic.Pointer[link] // nil once it is taken
+}
+
+// DialAhead returns the context for a call to addr. It dials at once, and allows the call timeout
+// and some times what the dial took. So a distant node gets the time that it needs, and a silent
+// address costs only timeout. If the dial fails, the context has ended. The first call to addr with
+// that context uses the connection.
+func (b *Bus) DialAhead(
+	ctx context.Context, addr string, timeout time.Duration,
+) (context.Context, context.CancelFunc) {
+	const maxRoundTrips = 8 // of a call on a new connection, with TLS
+	dialing, stop := context.WithTimeout(ctx, timeout)
+	defer stop()
+	began, ahead := time.Now(), &dialedAhead{addr: addr}
+	l, err := b.dial(dialing, addr)
+	if err != nil {
+		return dialing, stop
+	}
+	ahead.link.Store(l)
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, (*dialedAhead)(nil), ahead),
+		timeout+maxRoundTrips*time.Since(began))
+	return ctx, func() {
+		cancel()
+		if l := ahead.link.Swap(nil); l != nil {
+			_ = l.Close()
+		}
+	}
+}
+
 // dial opens a connection. It is of no use before its handshake.
 func (b *Bus) dial(ctx context.Context, addr string) (*link, error) {
+	if ahead, ok := ctx.Value((*dialedAhead)(nil)).(*dialedAhead); ok && ahead.addr == addr {
+		if l := ahead.link.Swap(nil); l != nil {
+			return l, nil
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, dialLimit)
 	defer cancel()
 	defer context.AfterFunc(b.ctx, cancel)()
