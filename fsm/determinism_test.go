@@ -27,6 +27,7 @@ func allowed() map[string]string {
 		"keyspace/absent.go:range over a map": "counts that are not replicated; no order matters",
 
 		"keyspace/dense/index.go:import hash/maphash": "seeds are random, and no index is ever iterated",
+
 		"command/hll/estimate.go:import hash/maphash": "a cache, whose answers are those without it",
 	}
 }

@@ -140,7 +140,8 @@ type waiters struct {
 	clients int    // waiters whose client is in this process
 
 	all    *btree.BTreeG[*waiter]
-	queues *btree.BTreeG[*place]
+	queues *btree.BTreeG[*place]  // but those of kind 0
+	gone   *btree.BTreeG[*place]  // the queues of kind 0, which alone a flush makes ready
 	limits *btree.BTreeG[*waiter] // waiters with a time-out, by deadline
 	pivot  place                  // reusable search key for queues
 
@@ -183,6 +184,7 @@ func (ws *waiters) init() {
 	ws.readers.init()
 	ws.all = btree.NewG(waitersDegree, func(a, b *waiter) bool { return a.Number < b.Number })
 	ws.queues = btree.NewG(waitersDegree, (*place).before)
+	ws.gone = btree.NewG(waitersDegree, (*place).before)
 	ws.limits = btree.NewG(waitersDegree, func(a, b *waiter) bool {
 		return cmp.Or(cmp.Compare(a.until, b.until), cmp.Compare(a.Number, b.Number)) < 0
 	})
@@ -199,7 +201,7 @@ func (ws *waiters) add(w *waiter) {
 	for _, key := range w.keys {
 		ws.queues.ReplaceOrInsert(&place{w.database, key, w.kind, w.Number, w, false})
 		if w.gone {
-			ws.queues.ReplaceOrInsert(&place{w.database, key, 0, w.Number, w, false})
+			ws.gone.ReplaceOrInsert(&place{w.database, key, 0, w.Number, w, false})
 		}
 	}
 	for i := range w.readers {
@@ -218,7 +220,7 @@ func (ws *waiters) remove(w *waiter) {
 		ws.pivot = place{database: w.database, key: key, kind: w.kind, number: w.Number}
 		ws.queues.Delete(&ws.pivot)
 		if ws.pivot.kind = 0; w.gone {
-			ws.queues.Delete(&ws.pivot)
+			ws.gone.Delete(&ws.pivot)
 		}
 	}
 	ws.pivot.key = nil
@@ -253,7 +255,11 @@ func (ws *waiters) note(w *waiter, came bool) {
 func (ws *waiters) next(database uint32, key []byte, kind keyspace.Kind, after uint64) *place {
 	ws.pivot = place{database: database, key: key, kind: kind, number: after + 1}
 	var found *place
-	ws.queues.AscendGreaterOrEqual(&ws.pivot, func(p *place) bool {
+	tree := ws.queues
+	if kind == 0 {
+		tree = ws.gone
+	}
+	tree.AscendGreaterOrEqual(&ws.pivot, func(p *place) bool {
 		if p.sameQueue(&ws.pivot) {
 			found = p
 		}
@@ -274,18 +280,17 @@ func (ws *waiters) changed(database uint32, key []byte, kind keyspace.Kind) {
 }
 
 // cleared marks the queues that the flush of a database, or of command.EveryDatabase, makes ready.
-// It returns how many places it has compared.
+// It returns how many places there are, which count as compared.
 func (ws *waiters) cleared(database uint32) (compared int) {
 	var before *place
-	ws.queues.Ascend(func(p *place) bool {
+	ws.gone.Ascend(func(p *place) bool {
 		first := before == nil || !before.sameQueue(p)
-		if before = p; first && p.kind == 0 &&
-			(p.database == database || database == command.EveryDatabase) {
+		if before = p; first && (p.database == database || database == command.EveryDatabase) {
 			ws.becomesReady(p)
 		}
 		return true
 	})
-	return ws.queues.Len()
+	return ws.queues.Len() + ws.gone.Len()
 }
 
 // becomesReady notes the first place of a queue that may be served.

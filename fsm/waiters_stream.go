@@ -16,7 +16,7 @@ import (
 // A list that is there has an element for the next waiter. A stream may have nothing for most of
 // its waiters: one consumer of a group gets the new entry, and XREAD may wait for later ids. So
 // these waiters are also sorted by their cursors (command.Cursor), and only the commands of those
-// that will get an answer run, the oldest waiter's first. A change of a stream then costs what it
+// that will get an answer run, the oldest waiter's first. A new entry then costs what it
 // serves, and one look at each group with waiters.
 //
 // Below slotmap.LevelThird all commands run. The same waiters are served, but the others count as

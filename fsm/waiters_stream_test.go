@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -41,13 +42,30 @@ func TestStreamPassesOverWaiters(t *testing.T) {
 	}
 }
 
+// A change that can end no wait looks at no group.
+func TestStreamLooksAtGroupsForNewEntries(t *testing.T) {
+	r := newWaitRig(t)
+	for i := range 100 {
+		r.run(fmt.Sprintf("XGROUP CREATE s %d 9 MKSTREAM", i))
+		r.join("a", fmt.Sprintf("XREADGROUP GROUP %d c BLOCK 0 STREAMS s >", i))
+	}
+	lines := []string{"XADD s 1 f v", "XDEL s 1", "EXPIRE s 9", "XGROUP DELCONSUMER s 0 c"}
+	for i, line := range lines {
+		if r.run(line); (r.m.run.looked > 0) != (i == 0) {
+			t.Errorf("%s counts as %d elements", line, r.m.run.looked)
+		}
+	}
+}
+
 // The same waiters get the same answers in the same order as when all commands run.
 func TestStreamWaitersAreServedAsAtEveryLevel(t *testing.T) {
 	all, some := newWaitRigAt(t, slotmap.LevelSecond), newWaitRig(t)
 	random := rand.New(rand.NewPCG(1, 2))
+	// These make a key ready only below LevelThird, so later commands may do so in another order.
+	endsNoWait := regexp.MustCompile("XDEL|DELCONSUMER|XREADGROUP")
 	for step := range 4000 {
 		lines := []string{randomStreamLine(random, step)}
-		for random.IntN(3) == 0 {
+		for random.IntN(2) == 0 && !endsNoWait.MatchString(lines[len(lines)-1]) {
 			lines = append(lines, randomStreamLine(random, step))
 		}
 		for _, r := range []*waitRig{all, some} {

@@ -60,6 +60,7 @@ const (
 	//   - SORT with patterns that name keys in any slot.
 	//   - A SCAN that comes with a slot goes through the cluster (fsm/command/scan_cluster.go).
 	//   - Waiters for which a stream has nothing count as no work (fsm/waiters_stream.go).
+	//   - Changes that can end no wait, such as XDEL, make no key ready (command.Ctx.Notify).
 	//   - The calls of a backup (shardgroup/backup).
 	LevelThird Level = 3
 

@@ -118,9 +118,9 @@ type Ctx struct {
 	// clients would get it now.
 	Publish func(sharded bool, channel, message []byte) (receivers int)
 
-	// OnChange and OnClear are set while clients wait for keys. OnChange is called for each changed
-	// key, OnClear when a database, or EveryDatabase, is flushed. OnClear returns how many awaited
-	// keys it has compared.
+	// OnChange and OnClear are set while clients wait for keys. OnChange is called for each change
+	// that may end a wait, OnClear when a database, or EveryDatabase, is flushed. OnClear returns
+	// how many awaited keys count as compared.
 	OnChange func(database uint32, key []byte)
 	OnClear  func(database uint32) (compared int)
 

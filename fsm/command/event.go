@@ -1,5 +1,7 @@
 package command
 
+import "github.com/redoubtdb/redoubt/slotmap"
+
 // Event is what has happened to a key, by the name that keyspace notifications give it.
 // Notifications, client side caching and clients that wait for a key all depend on events.
 //
@@ -140,9 +142,19 @@ func (e Event) OnReplica() Event {
 // Notify says what has happened to a key.
 func (c *Ctx) Notify(e Event, key []byte) {
 	c.tell(e, key)
-	if c.OnChange != nil {
+	if c.OnChange != nil && (e.mayEndWaits() || c.Level < slotmap.LevelThird) {
 		c.OnChange(c.Database, key)
 	}
+}
+
+// mayEndWaits reports whether a client that waits for the key may get an answer after the event.
+func (e Event) mayEndWaits() bool {
+	switch e {
+	case EventExpire, EventPersist, EventXTrim, EventXDel, EventXSetID, EventXGroupCreateConsumer,
+		EventXGroupDelConsumer:
+		return false
+	}
+	return true
 }
 
 func (c *Ctx) tell(e Event, key []byte) {

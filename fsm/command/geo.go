@@ -510,7 +510,8 @@ func shortlist(all []found, n int, farthest bool) []found {
 	}
 	slices.Sort(roughs)
 	if farthest {
-		return slices.DeleteFunc(all, func(f found) bool { return f.rough.Below(roughs[len(roughs)-n]) })
+		last := roughs[len(roughs)-n]
+		return slices.DeleteFunc(all, func(f found) bool { return f.rough.Below(last) })
 	}
 	return slices.DeleteFunc(all, func(f found) bool { return roughs[n-1].Below(f.rough) })
 }

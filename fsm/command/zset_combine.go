@@ -236,8 +236,9 @@ func (s *zsource) eachScattered(fn func(member []byte, score float64) bool) {
 		s.each(fn)
 		return
 	}
-	stride := int(int64(n) * 618_034 / 1_000_000) // the golden ratio spreads the positions most evenly
-	for gcd(n, stride) != 1 {                     // or the walk would miss some
+	// The golden ratio spreads the positions most evenly.
+	stride := int(int64(n) * 618_034 / 1_000_000)
+	for gcd(n, stride) != 1 { // or the walk would miss some
 		stride++
 	}
 	for i, at := 0, 0; i < n && fn(s.at(at)); i++ {
