@@ -73,7 +73,11 @@ func (s *keyScan) scanCluster(c *Ctx) {
 	if next == 0 {
 		last = slotmap.SlotCount - 1
 	}
-	for slot := first + 1; slot <= last; slot++ {
+	from := first + 1
+	if c.Frozen == nil && c.HasAllSlots != nil && c.HasAllSlots() { // no gate in between is shut
+		from = max(from, last)
+	}
+	for slot := from; slot <= last; slot++ {
 		if epoch, open = c.Gate(slot); !open {
 			beyond := func(key []byte) bool { return slotmap.KeySlot(key) >= slot }
 			s.write(c, uint64(slot), slices.DeleteFunc(found, beyond))

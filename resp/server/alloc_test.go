@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -101,6 +102,18 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 		if n := testing.AllocsPerRun(100, func() { oneRound(t, c) }); n != 0 {
 			t.Errorf("%s: %v allocations", name, n)
 		}
+	}
+}
+
+// A transaction allocates the copies of its commands' arguments, and its ops.
+func TestAllocationsOfTransaction(t *testing.T) {
+	const commands = 8
+	c := newLoop(t, "MULTI\r\n"+strings.Repeat(setRequest, commands)+"EXEC\r\n")
+	for range warmUp {
+		oneRound(t, c)
+	}
+	if n := testing.AllocsPerRun(100, func() { oneRound(t, c) }); n > 2*commands+4 {
+		t.Errorf("%v allocations", n)
 	}
 }
 

@@ -154,7 +154,7 @@ func TestConfigSetThatWaitsForOthers(t *testing.T) {
 		_ = f.config.Set(nil, config.SetOptions{}, func(_, _ *config.Config) error {
 			// A wait for a mutex stops virtual time, and synctest.Wait would not return.
 			c.send("CONFIG SET masterauth mine\r\n")
-			conn := f.server.allClients()[1]
+			conn := oldestFirst(f.server.allClients())[1]
 			for conn.shared.last.Load().Name != "config|set" {
 				runtime.Gosched()
 			}

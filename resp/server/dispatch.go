@@ -432,9 +432,6 @@ func (q *call) run(c *Conn) {
 	case f.prepare != nil:
 		q.runPrepared(c)
 	case f.inline != nil:
-		if q.isExec() {
-			c.yieldLoop()
-		}
 		f.inline(c, q)
 	default:
 		q.runFront(c)
@@ -474,7 +471,7 @@ func (q *call) runData(c *Conn) {
 		q.forwardRead(c)
 		return
 	}
-	if !q.write && (q.replica || !q.spec.JoinsWrites(q.args)) {
+	if !q.write && (q.replica || !c.pipeline.empty() && !q.spec.JoinsWrites(q.args)) {
 		c.pipeline.commit()
 	}
 	if !q.write && c.pipeline.empty() {

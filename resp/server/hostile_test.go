@@ -322,7 +322,7 @@ func TestOneByteASecond(t *testing.T) {
 			if got := slow.take(); got != "+OK|$5|hello|" {
 				t.Errorf("got %q", got)
 			}
-			if n := len(f.server.allClients()[0].in.buf); n > minReadBufferBytes {
+			if n := len(oldestFirst(f.server.allClients())[0].in.buf); n > minReadBufferBytes {
 				t.Errorf("its buffer has %d bytes", n)
 			}
 		}, "--timeout", timeout)

@@ -156,7 +156,7 @@ func TestStalledClient(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		if _, n := f.server.allClients()[0].box.waiting(); n == 0 {
+		if _, n := oldestFirst(f.server.allClients())[0].box.waiting(); n == 0 {
 			t.Error("nothing waits")
 		}
 		c := &client{t: t, nc: near}
@@ -168,7 +168,7 @@ func TestStalledClient(t *testing.T) {
 		if got := c.take(); got != want {
 			t.Errorf("got %.200q", got)
 		}
-		if _, n := f.server.allClients()[0].box.waiting(); n != 0 {
+		if _, n := oldestFirst(f.server.allClients())[0].box.waiting(); n != 0 {
 			t.Errorf("%d bytes still wait", n)
 		}
 		c.want("+PONG|", "PING")

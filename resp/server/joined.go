@@ -41,7 +41,7 @@ func (q *call) mayJoin(c *Conn) bool {
 	case flags.Has(command.Write):
 		return !flags.Has(command.Builds) && !q.spec.StoresNothing(q.args)
 	default:
-		return flags.Has(command.Fast) && !q.write
+		return q.spec.JoinsWrites(q.args) && !q.write
 	}
 }
 

@@ -34,7 +34,7 @@ import (
 //     those of a pass share it (requestProofs, reads.go). The requests of standalone ports go to
 //     the proxy instead, also together (standalone.go).
 //  4. Code that may block or take long calls Conn.yieldLoop first: long reads, read-only scripts,
-//     EXEC, most commands of the frontend, a write to a client that does not read. Another
+//     a long EXEC, most commands of the frontend, a write to a client that does not read. Another
 //     goroutine then becomes the worker, and this one finishes the connection's turn. So the code
 //     of a command may block as if the connection had its own goroutine.
 //  5. A timer covers code that fails to yield, or that waits long for a lock: if a turn takes

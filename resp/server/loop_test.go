@@ -99,14 +99,14 @@ func TestWritesGoTogether(t *testing.T) {
 		}
 		busy.send("GET k\r\n")
 		synctest.Wait()
-		for _, c := range clients {
-			c.send("INCR n\r\n")
+		for i, c := range clients {
+			c.send([]string{"INCR n\r\n", "MULTI\r\nINCR n\r\nEXEC\r\n"}[i%2])
 			synctest.Wait()
 		}
 		time.Sleep(turnLimit)
 		got := ""
 		for _, c := range clients {
-			got += c.take()
+			got += strings.TrimPrefix(c.take(), "+OK|+QUEUED|*1|")
 		}
 		if got != ":1|:2|:3|:4|" || fmt.Sprint(s.sizes) != "[4]" {
 			t.Errorf("got %q, in groups of %v", got, s.sizes)
@@ -297,7 +297,7 @@ func TestLoopClosesConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 		if command[0] == "client" {
-			f.server.allClients()[0].dismiss()
+			oldestFirst(f.server.allClients())[0].dismiss()
 		} else {
 			f.set(command[0], command[1])
 		}

@@ -29,10 +29,11 @@ const (
 type transaction struct {
 	c       *Conn
 	open    bool
-	spoiled bool   // a command was refused: EXEC aborts
-	queue   []call // their arguments are copies
-	bytes   int    // of arguments
-	memory  int64  // what the queue and the watched keys take
+	spoiled bool        // a command was refused: EXEC aborts
+	queue   []call      // their arguments are copies
+	lent    *shortQueue // from Server.queues; queue begins in it
+	bytes   int         // of arguments
+	memory  int64       // what the queue and the watched keys take
 
 	// Of all queued commands together, for EXEC's own routing.
 	slot  int32
@@ -41,6 +42,7 @@ type transaction struct {
 
 	needsMemory bool // some queued command has the flag denyoom
 	changes     bool // CLIENT PAUSE WRITE holds some queued command
+	pauses      bool // some queued command is the frontend's, or may have to be prepared (runLong)
 	migrates    bool // some queued command is MIGRATE
 	loads       bool // some queued command changes functions
 
@@ -86,7 +88,7 @@ func transactionCommands() []front {
 			"O(N) for N queued commands"), inline: discardMulti, unqueued: true},
 		{spec: watch, run: watchKeys, joins: mayHoldWatch, watches: true, unqueued: true, seesKeys: true},
 		{spec: spec("unwatch", 1, command.Fast|command.AllowBusy, "2.2.0",
-			"Forgets all watched keys", "O(1)"), run: unwatch},
+			"Forgets all watched keys", "O(1)"), run: unwatch, quick: true},
 	}
 }
 
@@ -97,7 +99,7 @@ func beginMulti(c *Conn, _ *call) {
 	}
 	c.tx.open, c.tx.slot = true, fsm.NoSlot
 	c.shared.queued.Store(0)
-	c.pipeline.answer((*resp.Writer).OK)
+	c.pipeline.acknowledge("+OK\r\n")
 }
 
 func discardMulti(c *Conn, _ *call) {
@@ -114,6 +116,7 @@ func (tx *transaction) end() {
 	c := tx.c
 	c.pipeline.settleWatch()
 	tx.endWatches()
+	tx.recycleQueue()
 	c.addMemory(-tx.memory)
 	*tx = transaction{c: c}
 	c.shared.queued.Store(-1)
@@ -129,7 +132,7 @@ func (q *call) isExec() bool { return q.spec != nil && q.spec.Flags.Has(command.
 func (tx *transaction) enqueue(q *call) {
 	c := tx.c
 	if tx.spoiled {
-		c.pipeline.answer(replyQueued)
+		c.pipeline.acknowledge(replyQueued)
 		return
 	}
 	size := sizeOf(q.args)
@@ -145,11 +148,10 @@ func (tx *transaction) enqueue(q *call) {
 		c.fail(text)
 		return
 	}
-	kept := *q
-	kept.args, kept.keys = fsm.CloneArgs(q.args), nil
-	tx.queue = append(tx.queue, kept)
+	tx.keep(q)
 	tx.write = tx.write || q.write
 	tx.changes = tx.changes || q.changes()
+	tx.pauses = tx.pauses || q.front != nil || q.spec.Flags.Has(command.Builds)
 	tx.needsMemory = tx.needsMemory || q.spec.Flags.Has(command.DenyOOM)
 	if q.slot != fsm.NoSlot {
 		tx.cross = tx.cross || q.cross || tx.slot != fsm.NoSlot && tx.slot != q.slot
@@ -158,7 +160,32 @@ func (tx *transaction) enqueue(q *call) {
 		}
 	}
 	c.shared.queued.Store(int32(len(tx.queue)))
-	c.pipeline.answer(replyQueued)
+	c.pipeline.acknowledge(replyQueued)
+}
+
+// shortQueue is the memory for the queue of most transactions.
+type shortQueue [16]call
+
+// keep appends a copy of a command to the queue.
+func (tx *transaction) keep(q *call) {
+	if tx.queue == nil {
+		if tx.lent, _ = tx.c.srv.queues.Get().(*shortQueue); tx.lent == nil {
+			tx.lent = new(shortQueue)
+		}
+		tx.queue = tx.lent[:0]
+	}
+	tx.queue = append(tx.queue, *q)
+	kept := &tx.queue[len(tx.queue)-1]
+	kept.args, kept.keys = fsm.CloneArgs(q.args), nil
+}
+
+// recycleQueue is called when nothing refers to the queued calls any more.
+func (tx *transaction) recycleQueue() {
+	if tx.lent != nil {
+		clear(tx.lent[:])
+		tx.c.srv.queues.Put(tx.lent)
+	}
+	tx.queue, tx.lent = nil, nil
 }
 
 // checkOrder refuses a command that depends on a queued command of the frontend, since those run
@@ -191,7 +218,7 @@ func (tx *transaction) reconsiderScripts() {
 	}
 }
 
-func replyQueued(w *resp.Writer) { w.SimpleString("QUEUED") }
+const replyQueued = "+QUEUED\r\n"
 
 // execMulti ends a transaction by running it: as one op, for which the queue and the notes of WATCH
 // are turned into what the state machine takes. It goes through the log if anything in it writes.
@@ -205,6 +232,9 @@ func execMulti(c *Conn, q *call) {
 		c.fail(resp.ErrExecAbort)
 		return
 	}
+	if c.tx.pauses || len(c.tx.queue) >= maxDirect {
+		c.yieldLoop()
+	}
 	dropped := c.pipeline.dropWatch(&c.tx)
 	c.pipeline.settleWatch()
 	tx := c.tx
@@ -213,10 +243,11 @@ func execMulti(c *Conn, q *call) {
 		tx.failIncomparable()
 	}
 	c.tx.watch = nil // they end with the op
+	c.tx.lent = nil  // the copy has it
 	c.tx.memory = 0  // the queue still counts while it runs, which may take long
 	defer c.addMemory(-tx.memory)
 	c.tx.end()
-	op := fsm.Op{Spec: q.spec, Args: fsm.CloneArgs(q.args), Slot: tx.slot,
+	op := fsm.Op{Spec: q.spec, Args: q.args, Slot: tx.slot,
 		Watch: tx.watch, WatchGates: tx.watchesElsewhere()}
 	c.execSteps = 0
 	defer c.freeProcessor() // paceExec may take one
@@ -232,6 +263,9 @@ func execMulti(c *Conn, q *call) {
 		op.Slot, op.WatchGates = fsm.ManySlots, len(op.Watch) > 0
 	}
 	own := places(op.Queue)
+	if len(own) == 0 && !tx.pauses {
+		tx.recycleQueue()
+	}
 	if dropped || op.IsWrite() || c.standalone && (len(op.Watch) > 0 || len(own) < len(op.Queue)) {
 		execWrite(c, op, own)
 		return
@@ -330,7 +364,7 @@ func (tx *transaction) ops() (ops []fsm.Op, ok bool) {
 			q.write = true // its flags count when it runs: a function may yet be replaced
 		}
 		text := cmp.Or(q.forbiddenAtExec(c), q.wrong)
-		stat := c.srv.history.Stat(nil, q.spec)
+		stat := c.srv.history.Stat(&c.tally.last, q.spec)
 		q.chooseTiming(c, stat, database)
 		stat.Calls.Add(1)
 		if text == "" && q.front != nil && q.front.prepare != nil {

@@ -30,7 +30,7 @@ func TestTransactionPaths(t *testing.T) {
 		{[]string{"MULTI", "EVAL_RO x 1 k", "EXEC"}, nil, []string{"exec"}},
 		{[]string{"MULTI", "EVALSHA ffff 1 k", "EXEC"}, nil, nil},
 		{[]string{"SET k 1", "MULTI", "SET k 2", "EXEC", "GET k", "MULTI", "GET k", "EXEC"},
-			[][]string{{"set", "local", "local", "exec", "get", "local", "local"}},
+			[][]string{{"set", "local", "exec", "get", "local"}},
 			[]string{"exec"}},
 	}
 	for _, tt := range tests {

@@ -49,6 +49,8 @@ type pipeline struct {
 	joined  joined       // see joined.go
 	watch   heldWatch    // see watch.go
 
+	acknowledged *acknowledgements // the latest among own
+
 	// Set by begin for conclude.
 	before []byte    // the output before the request
 	errors int       // the writer's error count before the request
@@ -87,7 +89,7 @@ func (p *pipeline) recycle() {
 
 func (p *pipeline) forgetOps() {
 	p.bytes, p.long, p.clears = 0, 0, false
-	p.own, p.refused = nil, nil
+	p.own, p.refused, p.acknowledged = nil, nil, nil
 	p.joined.starts, p.watch = p.joined.starts[:0], heldWatch{}
 }
 
@@ -124,9 +126,35 @@ func (p *pipeline) answer(f func(w *resp.Writer)) {
 		f(p.c.out)
 		return
 	}
-	place := &fsm.Place{Reply: f}
+	p.addPlace(&fsm.Place{Reply: f})
+}
+
+func (p *pipeline) addPlace(place *fsm.Place) {
 	p.own = append(p.own, place)
 	p.add(fsm.Op{Slot: fsm.NoSlot, Place: place}, 0)
+}
+
+// acknowledgements are encoded replies that stand next to each other, and share a Place.
+type acknowledgements struct {
+	fsm.Place
+	text []byte
+	room [64]byte // the first memory of text
+}
+
+// acknowledge is answer for a reply that is encoded already, such as QUEUED.
+func (p *pipeline) acknowledge(reply string) {
+	ops, a := p.request.Ops, p.acknowledged
+	switch {
+	case len(ops) == 0:
+		p.c.out.Raw([]byte(reply))
+	case a != nil && ops[len(ops)-1].Place == &a.Place:
+		a.text = append(a.text, reply...)
+	default:
+		a := &acknowledgements{}
+		a.text, a.Reply = append(a.room[:0], reply...), func(w *resp.Writer) { w.Raw(a.text) }
+		p.acknowledged = a
+		p.addPlace(&a.Place)
+	}
 }
 
 // commit runs the request and answers all of it.
@@ -348,7 +376,8 @@ func (p *pipeline) mayRunLater(op *fsm.Op) bool {
 // piece is a part of the replies that is written when the request is answered.
 type piece struct {
 	from, to int
-	write    func()
+	place    *fsm.Place // nil: it is refused
+	refused  *refusedOp
 }
 
 // insert runs commands of the frontend and puts their replies where they belong. It also retries
@@ -369,19 +398,27 @@ func (p *pipeline) insert(own []*fsm.Place, refused ...refusedOp) {
 	pieces := make([]piece, 0, len(own)+len(refused))
 	for _, place := range own {
 		if place.At != fsm.NoPlace {
-			pieces = append(pieces, piece{place.At, place.At, func() { place.Reply(c.out) }})
+			pieces = append(pieces, piece{place.At, place.At, place, nil})
 		}
 	}
 	for i := range refused {
 		op := &refused[i]
-		pieces = append(pieces, piece{op.from, op.to, func() { p.answerRefused(op) }})
+		pieces = append(pieces, piece{op.from, op.to, nil, op})
 	}
 	slices.SortStableFunc(pieces, func(a, b piece) int {
 		return cmp.Or(cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to))
 	})
 	p.rewrite(len(pieces),
 		func(i int) (from, to int) { return pieces[i].from, pieces[i].to },
-		func(i int) { pieces[i].write() })
+		func(i int) { p.write(&pieces[i]) })
+}
+
+func (p *pipeline) write(part *piece) {
+	if part.place != nil {
+		part.place.Reply(p.c.out)
+	} else {
+		p.answerRefused(part.refused)
+	}
 }
 
 // rewrite replaces n ranges of the unsent replies. piece returns the offsets of the i-th range, and

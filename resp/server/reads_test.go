@@ -106,7 +106,7 @@ func TestReadsShareAProof(t *testing.T) {
 		c := f.dial()
 		c.want("+OK|", "SET n 1")
 		f.shard.taken()
-		c.want("$1|1|$1|1|:1|", "GET n", "GET n", "EXISTS n")
+		c.want("$1|1|$1|1|:1|", "GET n", "GETRANGE n 0 0", "EXISTS n")
 		if _, reads := f.shard.taken(); len(reads) != 0 ||
 			!reflect.DeepEqual(l.asked, []uint64{7}) {
 			t.Errorf("reads %v, proofs %v", reads, l.asked)

@@ -126,6 +126,7 @@ type Server struct {
 	syncs            permits                     // for files of SYNC (replication.go)
 	migrations       permits                     // one MIGRATE to another server at a time
 	rewriting        permits                     // one CONFIG REWRITE or ACL SAVE at a time
+	queues           sync.Pool                   // unused *shortQueue values (multi.go)
 	monitors         monitors
 	hub              *pubsub.Hub[*Conn] // who listens to which channels (publish.go)
 	sentinel         sentinelPort

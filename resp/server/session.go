@@ -78,12 +78,12 @@ func connectionCommands() []front {
 		{spec: spec("reset", 1, anybody, "connection", "6.2.0",
 			"Makes the connection like a new one"), run: reset, unqueued: true, listening: true},
 		{spec: spec("readonly", 1, always, "cluster", "3.0.0",
-			"Lets a replica serve this connection's reads"), run: readonly,
+			"Lets a replica serve this connection's reads"), run: readonly, quick: true,
 			standalone: refuse(errNoCluster)},
 		{spec: spec("readwrite", 1, always, "cluster", "3.0.0", "Takes READONLY back"),
-			run: readwrite, standalone: refuse(errNoCluster)},
+			run: readwrite, quick: true, standalone: refuse(errNoCluster)},
 		{spec: spec("asking", 1, 0, "cluster", "3.0.0",
-			"Announces a command that was redirected by ASK"), run: asking,
+			"Announces a command that was redirected by ASK"), run: asking, quick: true,
 			standalone: refuse(errNoCluster)},
 	}
 }

@@ -556,7 +556,7 @@ func TestNewUserIsNotTakenForDeleted(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fixture) {
 		c := f.dial()
 		c.want("+OK|", "ACL SETUSER first")
-		conn := f.server.allClients()[0]
+		conn := oldestFirst(f.server.allClients())[0]
 		f.server.clients.mu.Lock() // holds the search up, as many clients would
 		go f.server.closeGone(f.server.mayWait)
 		for range 1000 { // synctest cannot wait for a goroutine that waits for a mutex

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm"
-	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -60,13 +59,8 @@ func (q *call) needsWatch(c *Conn) bool {
 // transaction is then not repeated here: its keys may have changed since the reads.
 func (p *pipeline) dropWatch(tx *transaction) bool {
 	h := &p.watch
-	if !h.held() || !tx.write || tx.cross || tx.slot != h.op.Slot {
+	if !h.held() || !tx.write || tx.pauses || tx.cross || tx.slot != h.op.Slot {
 		return false
-	}
-	for i := range tx.queue {
-		if q := &tx.queue[i]; q.front != nil || q.spec.Flags.Has(command.Builds) {
-			return false
-		}
 	}
 	h.at, h.dropped = 0, true
 	return true

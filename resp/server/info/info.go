@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -246,7 +247,19 @@ type text struct{ strings.Builder }
 func (b *text) put(name string, value any) {
 	b.WriteString(name)
 	b.WriteByte(':')
-	fmt.Fprint(b, value)
+	var digits [20]byte
+	switch v := value.(type) { // the usual types are much quicker without fmt
+	case string:
+		b.WriteString(v)
+	case int:
+		b.Write(strconv.AppendInt(digits[:0], int64(v), 10))
+	case int64:
+		b.Write(strconv.AppendInt(digits[:0], v, 10))
+	case uint64:
+		b.Write(strconv.AppendUint(digits[:0], v, 10))
+	default:
+		fmt.Fprint(b, value)
+	}
 	b.WriteString("\r\n")
 }
 
