@@ -10,6 +10,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
+	"github.com/redoubtdb/redoubt/resp/long"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -242,7 +243,7 @@ func (l *loader) Element(e rdb.Element) error {
 	switch {
 	case l.kind == keyspace.KindString:
 		if l.m != nil {
-			l.text = append(l.text[:0], e.A...)
+			l.text = long.Append(l.text[:0], e.A)
 		}
 		fresh = l.first
 	case l.value != nil:

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
+	"github.com/redoubtdb/redoubt/resp/long"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -94,10 +95,10 @@ func EncodeStage(h Header, c *StageChange) []byte {
 		e.number(c.Total.Keys)
 		e.number(c.Total.Sum)
 		e.number(c.Total.Rev)
-		e.buf = append(e.buf, c.Keys...)
+		e.buf = long.Append(e.buf, c.Keys)
 	case StagePiece:
 		e.number(c.Number)
-		e.buf = append(e.buf, c.Keys...)
+		e.buf = long.Append(e.buf, c.Keys)
 	case StageSalvage:
 		e.number(c.Handoff)
 	}

@@ -163,7 +163,7 @@ func (s *String) Elements(from, to int, fn func(e Element) bool) {
 
 func (s *String) Take(e Element) bool {
 	fresh := s.Len() == 0
-	s.Set(append([]byte(nil), e.A...))
+	s.Set(long.Append(nil, e.A))
 	return fresh
 }
 

@@ -1,12 +1,13 @@
 package rdb
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/hex"
 	"errors"
 	"io"
 	"math"
+
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // A program that loads keys from a file into a server need not decode values: a value's bytes in
@@ -165,7 +166,7 @@ func (c *collected) Element(e Element) error {
 		return nil
 	}
 	c.timed = c.timed || e.Expire != 0
-	e.A, e.B = bytes.Clone(e.A), bytes.Clone(e.B)
+	e.A, e.B = long.Append(e.A[:0:0], e.A), long.Append(e.B[:0:0], e.B)
 	c.elements = append(c.elements, e)
 	return nil
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"math"
+
+	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // source reads the file through a buffer and keeps the offset and the checksum
@@ -67,7 +69,7 @@ func (s *source) copyTaken() {
 	taken := s.buf[c.from:s.pos]
 	c.from = s.pos
 	if c.over = c.over || len(c.bytes)+len(taken) > c.limit; !c.over {
-		c.bytes = append(c.bytes, taken...)
+		c.bytes = long.Append(c.bytes, taken)
 	}
 }
 
@@ -139,7 +141,7 @@ func (s *source) appendBytes(dst []byte, n uint64) ([]byte, error) {
 		part := int(min(n, uint64(s.end-s.pos)))
 		if len(dst) > part && len(dst)+part > cap(dst) {
 			// Double, up to the final size. append grows by a quarter, which leaves more garbage.
-			dst = append(make([]byte, 0, len(dst)+int(min(n, uint64(len(dst))))), dst...)
+			dst = long.Append(make([]byte, 0, len(dst)+int(min(n, uint64(len(dst))))), dst)
 		}
 		dst = append(dst, s.buf[s.pos:s.pos+part]...)
 		s.pos += part
