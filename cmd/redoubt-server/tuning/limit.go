@@ -24,17 +24,18 @@ import (
 //     exceeds heapPercent, or what no collection can free exceeds heldPercent, the node is short of
 //     memory. It then refuses the writes that may grow the keys, as above maxmemory.
 //  4. Only a collection shows that memory is back, and refused writes cause none. So a node that is
-//     short collects by itself, for at most 1/retryFactor of the time.
+//     short collects by itself, with at most 1/retryFactor of a processor.
 //
-// The percentages are of the limit without codeBytes.
+// The percentages are of the limit without codeBytes. The runtime aims 3 % below its own limit, and
+// heldPercent is above that aim. So gaps that new values can fill never make a node short.
 const (
 	codeBytes      = 16 << 20 // the pages of the program, which the runtime does not count
 	heapPercent    = 80
-	heldPercent    = 92
+	heldPercent    = 94
 	runtimePercent = 96
 
 	retryTime   = time.Second
-	retryFactor = 20
+	retryFactor = 10
 	// limitEvery is how often the limit is read: a container can be resized while it runs.
 	limitEvery = 10 * time.Second
 )
@@ -112,7 +113,7 @@ func shareOf(limit, percent uint64) uint64 {
 
 // freeMemory collects garbage, and returns how long to wait before doing so again.
 func freeMemory() time.Duration {
-	began := time.Now()
+	before := processorTime()
 	debug.FreeOSMemory()
-	return max(retryFactor*time.Since(began), retryTime)
+	return max(retryFactor*(processorTime()-before), retryTime)
 }

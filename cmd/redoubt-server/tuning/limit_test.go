@@ -59,10 +59,10 @@ func TestGCPercentWithLimit(t *testing.T) {
 // Gaps between objects fill the limit as objects do.
 func TestGapsMakeShort(t *testing.T) {
 	const limit = 1000<<20 + codeBytes
-	if (heap{live: 600 << 20, held: 850 << 20}).isShort(limit) {
+	if (heap{live: 600 << 20, held: 930 << 20}).isShort(limit) {
 		t.Error("a full cache is short of memory")
 	}
-	if !(heap{live: 600 << 20, held: 930 << 20}).isShort(limit) {
+	if !(heap{live: 600 << 20, held: 950 << 20}).isShort(limit) {
 		t.Error("gaps do not count")
 	}
 }
