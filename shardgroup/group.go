@@ -69,6 +69,7 @@ type Options struct {
 	RequestTimeout  time.Duration // how long a request may wait for consensus
 	SnapshotEntries uint64
 	TrailingEntries uint64
+	ReadAheadBytes  uint64                 // see replica.Options
 	Reads           func() ReadConsistency // may change while running
 	BusyAfter       func() time.Duration   // until scripts make the group answer BUSY; 0, nil: never
 	Clock           func() int64           // the wall clock in ms since 1970, nil: time.Now
@@ -136,8 +137,9 @@ func Open(d Deps, o Options) (*Group, error) {
 	g.replica, err = replica.Start(rd, replica.Options{
 		ID: o.ServerID, NodeTimeout: o.NodeTimeout, Witness: o.Witness,
 		SnapshotEntries: o.SnapshotEntries, TrailingEntries: o.TrailingEntries,
-		IsWitness: slotmap.IsWitnessID,
-		MayHold:   !o.Witness, Skipped: SkippedEntries(d.Topology.Map().Group(o.ID), o.Generation),
+		ReadAheadBytes: o.ReadAheadBytes,
+		IsWitness:      slotmap.IsWitnessID,
+		MayHold:        !o.Witness, Skipped: SkippedEntries(d.Topology.Map().Group(o.ID), o.Generation),
 		RetryHeld: o.RetryHeld, Term: lastTerm(d.Topology.Map(), o.ID),
 	})
 	if err != nil {

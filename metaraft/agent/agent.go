@@ -530,6 +530,7 @@ func (ag *Agent) startGroup(m *slotmap.Map, s memberKey) error {
 		NodeTimeout: ag.NodeTimeout(), RequestTimeout: ag.RequestTimeout(),
 		SnapshotEntries: uint64(cfg.Raft.SnapshotEntries),
 		TrailingEntries: uint64(cfg.Raft.TrailingEntries),
+		ReadAheadBytes:  cfg.Memory.Limit.Bytes / readAheadPart,
 		Reads:           ag.ReadConsistency, BusyAfter: ag.BusyAfter, Clock: ag.Deps.Clock,
 		RetryHeld: !slices.Contains(ag.wasOpen, s),
 		Newest:    ag.Newest, MigrationBytes: ag.MigrationBytes,

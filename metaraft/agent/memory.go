@@ -7,6 +7,9 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/config"
 )
 
+// readAheadPart is the part of the process's memory limit that a member reads from its log at once.
+const readAheadPart = 32
+
 // useMemory lets changed settings about memory take effect on the members that run here.
 func (ag *Agent) useMemory(before, now *config.Config) {
 	m := &now.Memory

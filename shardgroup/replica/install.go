@@ -139,7 +139,8 @@ func (r *Replica) forgetTail(s *raft.InstallSnapshotRequest) {
 // has one entry more.
 type libraryLog struct {
 	*recentEntries
-	placeholder atomic.Uint64 // the index of that entry; 0: there is none
+	placeholder atomic.Uint64   // the index of that entry; 0: there is none
+	read        func(*raft.Log) // Replica.paceReading
 }
 
 // FirstIndex returns wholePrefix, not the first entry's index. The library (v1.8.0) uses it only as
@@ -149,7 +150,11 @@ func (l *libraryLog) FirstIndex() (uint64, error) { return wholePrefix, nil }
 // GetLog reads an entry. The placeholder has no term, so it conflicts with every entry.
 func (l *libraryLog) GetLog(index uint64, e *raft.Log) error {
 	if index == 0 || index != l.placeholder.Load() {
-		return l.recentEntries.GetLog(index, e)
+		err := l.recentEntries.GetLog(index, e)
+		if err == nil {
+			l.read(e)
+		}
+		return err
 	}
 	*e = raft.Log{Index: index, Type: raft.LogNoop}
 	return nil

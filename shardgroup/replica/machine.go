@@ -56,6 +56,7 @@ type machine struct {
 	due         func()                  // checkSnapshotDue, called after each entry
 	durable     func(index uint64) bool // waits until an entry is durable here; false: it will not be
 	maySnapshot func() bool             // reports whether a new snapshot may replace the last one
+	busy        atomic.Bool             // the state machine applies an entry
 	halted      atomic.Bool
 	haltedBy    atomic.Pointer[error]         // the latest error of the state machine
 	applied     atomic.Uint64                 // index of what the state machine got last
@@ -94,7 +95,9 @@ func (m *machine) Apply(l *raft.Log) any {
 		return ErrSkipped
 	}
 	began := time.Now()
+	m.busy.Store(true)
 	m.inner.Apply(l.Index, l.Term, l.Data)
+	m.busy.Store(false)
 	m.applyNanos.Add(int64(time.Since(began)))
 	if h, ok := m.inner.(Halter); ok {
 		if err := h.Halted(); err != nil {

@@ -55,8 +55,9 @@ type Replica struct {
 	feeder     *feeder
 	snapshots  *snapshotStore
 	entries    raft.LogStore
-	guarded    *logStore            // the store below entries
-	libraryLog libraryLog           // entries, as the library sees them
+	guarded    *logStore  // the store below entries
+	libraryLog libraryLog // entries, as the library sees them
+	readAhead  readAhead
 	sized      persistence.SizedLog // nil: the log does not know its size
 	transport  *transport
 	evidence   *evidence
@@ -197,7 +198,7 @@ func (r *Replica) open(d Deps) (err error) {
 		guarded.committed, guarded.rolledBack = r.committed, r.failUnlessWitnessLeads
 	}
 	recent := &recentEntries{LogStore: guarded, exposed: r.options.exposed}
-	r.entries, r.libraryLog.recentEntries = recent, recent
+	r.entries, r.libraryLog.recentEntries, r.libraryLog.read = recent, recent, r.paceReading
 	r.machine = &machine{
 		inner: d.FSM, fail: r.fail, due: r.checkSnapshotDue,
 		durable:     r.flusher.await,
