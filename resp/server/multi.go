@@ -86,7 +86,8 @@ func transactionCommands() []front {
 		{spec: spec("discard", 1, command.Fast|command.AllowBusy, "2.0.0",
 			"Drops the commands queued since MULTI",
 			"O(N) for N queued commands"), inline: discardMulti, unqueued: true},
-		{spec: watch, run: watchKeys, joins: mayHoldWatch, watches: true, unqueued: true, seesKeys: true},
+		{spec: watch, run: watchKeys, joins: mayHoldWatch, watches: true, unqueued: true,
+			seesKeys: true},
 		{spec: spec("unwatch", 1, command.Fast|command.AllowBusy, "2.2.0",
 			"Forgets all watched keys", "O(1)"), run: unwatch, quick: true},
 	}
