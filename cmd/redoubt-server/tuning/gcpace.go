@@ -16,8 +16,8 @@ import (
 // recomputed from the live heap after each collection. A collection costs by the bytes that hold
 // pointers, so a heap of long strings is collected cheaply, and gets less room (gcScanFactor). With
 // maxmemory the heap is kept within 1.25 times maxmemory plus gcRoomBytes, and in any case within a
-// part of the process's limit (limit.go). It may always grow by gcLowPercent, or the collector would
-// run all the time.
+// part of the process's limit (limit.go). It may always grow by gcLowPercent, or the collector
+// would run all the time.
 //
 // The runtime begins a collection just in time for the recent rate of allocation. If a command then
 // allocates tens of megabytes, all goroutines have to assist until the collection is over, a tenth
