@@ -1,8 +1,20 @@
 package main
 
 // The standalone port beside the cluster port, and twemproxy beside the redis-servers behind it.
+//
+// The ways to the same keys are measured in turn: the cluster port, a master's standalone port and
+// a replica's, with three masters that have a replica each; the first two with one master that has
+// two replicas; and three redis-servers without replicas, directly and through twemproxy, if
+// nutcracker is installed. Every other round has the reverse order, so -rounds should be even.
+//
 // redis-benchmark runs with threads and three slots in a cluster, and with neither elsewhere. So
-// the load here is our own, and the same for every way to the keys.
+// the load here is our own closed one, and the same for every way. A client has a connection to
+// each address and one request or pipeline under way, which it splits by address as a cluster
+// client does. The 100,000 keys have 1,000 hash tags. The keys of a pipeline are random, or all of
+// one tag and so of one master.
+//
+// The load takes its share of the processors on both sides, which moves ratios of rates towards 1.
+// The second table has the servers' processor time alone.
 
 import (
 	"cmp"
