@@ -21,8 +21,8 @@ import (
 // waiter in the same entry, on all members alike, and no other client sees the element in between.
 //
 //  1. The command's handler calls command.Ctx.Wait, and the runner adds a waiter.
-//  2. While there are waiters, each change of a key (command.Ctx.Notify) is compared with the keys
-//     that they wait for. Those that match are ready, in the order in which they became so.
+//  2. While there are waiters, each change that may end a wait (command.Ctx.Notify) is compared
+//     with the keys that they wait for. Those that match are ready, in the order of their changes.
 //  3. When the command, the transaction or the script is over, serveWaiters looks at the ready
 //     keys. As long as such a key holds what is wanted, the waiters' commands run, the oldest
 //     waiter's first. Their writes may make other keys ready. Those for which a stream has nothing
@@ -140,7 +140,7 @@ type waiters struct {
 	clients int    // waiters whose client is in this process
 
 	all    *btree.BTreeG[*waiter]
-	queues *btree.BTreeG[*place]  // but those of kind 0
+	queues *btree.BTreeG[*place]  // all queues except those in gone
 	gone   *btree.BTreeG[*place]  // the queues of kind 0, which alone a flush makes ready
 	limits *btree.BTreeG[*waiter] // waiters with a time-out, by deadline
 	pivot  place                  // reusable search key for queues

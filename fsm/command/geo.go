@@ -498,8 +498,8 @@ type found struct {
 	score    float64
 	place    geohash.Place
 	rough    geohash.Rough
-	distance float64 // metres from the center, if they are needed
-	order    int     // among those found, likewise
+	distance float64 // metres from the center; set by arrange, and only if it is needed
+	order    int     // the position in which it was found; set with distance
 }
 
 // shortlist drops the members that are clearly not among the n nearest, or farthest.

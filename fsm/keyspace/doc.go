@@ -9,8 +9,8 @@
 // (maxmemory), changes.go, differ.go and staged.go (slots that move with their keys).
 //
 // It is not its job to know commands, time, ownership of slots, the log, or locking: the caller
-// passes the time in, decides what has expired, and holds the slot's lock (all slots' locks for
-// methods of DB that touch several slots).
+// passes the time in, decides what has expired, and holds the locks of the slots that it changes.
+// To read, it holds those locks too, or keeps the only writer out.
 //
 // Invariants:
 //

@@ -153,7 +153,7 @@ func (db *DB) Len() int {
 // Expires returns the number of keys that have an expiry.
 func (db *DB) Expires() int { return db.expires }
 
-// grew counts keys added to or removed from a slot, which then has left of them.
+// grew counts keys added to or removed from a slot. left is how many the slot has now.
 func (db *DB) grew(slot uint16, by, left int) {
 	db.keys += by
 	db.counts[slot>>blockBits] += by

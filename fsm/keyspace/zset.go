@@ -30,8 +30,8 @@ var (
 // NewZSet returns an empty sorted set.
 func NewZSet() *ZSet { return &ZSet{} }
 
-// NewZSetFor is NewZSet for n different members that will be added in their order. It has its last
-// form at once, and ends up as the same set.
+// NewZSetFor is NewZSet for n different members that will be added in their order. It starts in the
+// encoding that so many need, and ends up as the same set.
 func NewZSetFor(n int) *ZSet {
 	z := NewZSet()
 	if n > blockMembers {

@@ -146,7 +146,7 @@ const (
 	keptArguments = 2048
 )
 
-// room returns empty buffers, of which text takes so many bytes.
+// room returns empty buffers. text has a capacity of at least size bytes.
 func (b argumentBuffers) room(size int) (text []byte, list [][]byte) {
 	if b.text == nil || size > cap(b.text) { // the old list would keep the old text alive
 		return make([]byte, 0, size), nil

@@ -22,7 +22,7 @@ import (
 // that, unless a collection has met a large script and raised the heap goal: see [watch.large].
 type watch struct {
 	context.Context        // supplies the methods that watch does not override
-	state           *state // that it watches: guards find it so
+	state           *state // the guards find their state here
 	stopped         *atomic.Bool
 	why             string        // why the run must end; empty while it may go on
 	ended           chan struct{} // always closed; Done returns it to end the run

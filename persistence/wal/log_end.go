@@ -21,10 +21,10 @@ import (
 // it.
 //
 // The first unreadable frame may be the torn tail of a crash. But if it is damage in the middle of
-// the segment, cutting there would drop acknowledged entries silently. An append is
-// written only when the previous one is on disk. So if a commit frame and then an intact entry
-// follow the unreadable bytes, those bytes had been synced, and the segment is damaged. Damage with
-// nothing intact behind it is found by last_sync.go, unless a loss of power has left an old note.
+// the segment, cutting there would drop acknowledged entries silently. An append is written only
+// when the previous one is on disk. So if a commit frame and then an intact entry follow the
+// unreadable bytes, those bytes had been synced, and the segment is damaged. Damage with nothing
+// intact behind it is found by last_sync.go, unless a loss of power has left an old note.
 //
 // So what is cut off as a torn append may have been acknowledged. The flag raftstore.TornName says
 // so, and is durable before the bytes are gone. The member then relies on the logs of the other

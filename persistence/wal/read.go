@@ -97,7 +97,8 @@ func (l *walLog) read(index uint64, mayOpen bool) ([]byte, error) {
 	return readSealed(reader, index)
 }
 
-// readSealed returns a record in memory of its own. The library lends it only for short ones.
+// readSealed returns a record in memory of its own. raft-wal reads a short one into a buffer
+// that it uses again, so that is copied.
 func readSealed(s types.SegmentReader, index uint64) ([]byte, error) {
 	record, err := s.GetLog(index)
 	if err != nil {

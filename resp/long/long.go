@@ -3,8 +3,8 @@
 //
 // The Go runtime cannot preempt a goroutine inside one copy or hash call. An idle node runs on one
 // processor, and a garbage collection that begins meanwhile stops all others until the call is
-// over. Copying a value of 50 MB at once can so stop the node's heartbeats for some tenths of a
-// second. So whatever copies a client's value does it here, in pieces. The pieces are small, since
+// over. One copy of 50 MB can stop the node's heartbeats for some tenths of a second.
+// So whatever copies a client's value does it here, in pieces. The pieces are small, since
 // touching fresh memory takes up to three milliseconds a megabyte.
 package long
 
@@ -26,7 +26,7 @@ const (
 	spareBytes = 4 << 10
 )
 
-// Append is append.
+// Append is the built-in append, done in pieces.
 func Append(to, b []byte) []byte {
 	if len(to)+len(b) < MinBytes {
 		return append(to, b...)
@@ -39,7 +39,7 @@ func appendPieces(to, b []byte) []byte {
 	return to[:len(to)+copyPieces(to[len(to):cap(to)], b)]
 }
 
-// Grow is slices.Grow.
+// Grow is slices.Grow, which moves a long slice in pieces.
 func Grow(b []byte, n int) []byte {
 	if cap(b)-len(b) >= n {
 		return b
@@ -52,7 +52,7 @@ func Grow(b []byte, n int) []byte {
 	return to
 }
 
-// Copy is copy, for slices that do not overlap.
+// Copy is the built-in copy, done in pieces. The slices must not overlap.
 func Copy(to, b []byte) int {
 	if len(b) < MinBytes {
 		return copy(to, b)
@@ -69,7 +69,7 @@ func copyPieces(to, b []byte) (n int) {
 	return n + copy(to[n:], b[n:])
 }
 
-// Clear is clear.
+// Clear is the built-in clear, done in pieces.
 func Clear(b []byte) {
 	for ; len(b) > pieceBytes; b = b[pieceBytes:] {
 		clear(b[:pieceBytes])

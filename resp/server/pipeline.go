@@ -35,6 +35,9 @@ const errWriteTooLarge = "ERR command is too large: a write must fit into one en
 // propose, but submits the requests of many connections at once (loop.go). On a standalone port
 // reads are gathered too, and the request goes to the proxy (standalone.go).
 //
+// A command that may wait for a key begins a new request, which later commands may join
+// (joined.go). A WATCH stays in the request if its EXEC comes in time (watch.go).
+//
 // Commands of the frontend that stand between those of the state machine, be it in the pipeline or
 // in a transaction, run when the request is answered: the state machine has noted where each of
 // their replies belongs, and insert puts them there.

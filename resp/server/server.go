@@ -148,7 +148,7 @@ type Server struct {
 
 	ctx     context.Context // ends when Close stops waiting for commands
 	cancel  context.CancelFunc
-	expired context.Context // has always ended, for calls that must not wait
+	expired context.Context // ended from the start, for calls that must not wait
 	wg      sync.WaitGroup  // accept loops, connections, writers
 	clients registry
 	ended   chan struct{} // closed by the first Close

@@ -21,7 +21,7 @@ import (
 // and heartbeats. The library looks up how to encode them field by field, each with its name, which
 // took a twelfth of the processor time of a write and most of that of an idle cluster. So these
 // requests have connections and an encoding of their own; everything else is the library's
-// (entries_wire.go, docs/adr/0055).
+// (docs/adr/0055). entries_wire.go has the encoding.
 //
 //  1. Such a connection begins like all of the group's. Then the side that has dialed sends a byte
 //     that is no request of the library's (greeting). The other side answers with the same.

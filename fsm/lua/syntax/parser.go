@@ -161,8 +161,8 @@ type function struct {
 	blocks    int      // so far, with the operators that jump: see countBlock
 }
 
-// Fields says where t.name = v becomes a call of GuardStore, as other stores do everywhere. It is
-// slower so, but the sandbox sees the change.
+// Fields says where t.name = v becomes a call of GuardStore, as other stores do everywhere. That is
+// slower, but the sandbox sees the change.
 type Fields int
 
 // The choices of Fields.
