@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
-	"github.com/redoubtdb/redoubt/resp"
 )
 
 // What a leader does about maxmemory; fsm/evict.go tells the whole story.
@@ -128,13 +127,10 @@ func (g *Group) MemoryChanged() {
 	}
 }
 
-// Full reports whether commands that need memory have to be refused.
-func (g *Group) Full() bool { return g.member != nil && g.Machine().Full() }
-
-// OOMError returns the error for those commands.
-func (g *Group) OOMError() string {
-	if g.member == nil {
-		return resp.ErrOOM
+// OOM returns the error for commands that need memory, "" unless they have to be refused.
+func (g *Group) OOM() string {
+	if g.member == nil || !g.Machine().Full() {
+		return ""
 	}
 	return g.Machine().OOMError()
 }

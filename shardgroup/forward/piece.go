@@ -111,10 +111,10 @@ func (p *piece) admit() bool {
 		return false
 	}
 	needsMemory := func(op fsm.Op) bool { return has(&op, command.DenyOOM) }
-	if s.group.Full() {
+	if text := s.group.OOM(); text != "" {
 		switch first := slices.IndexFunc(r.Ops, needsMemory); {
 		case first == 0:
-			p.refuse(s.group.OOMError(), needsMemory)
+			p.refuse(text, needsMemory)
 			return false
 		case first > 0: // the ops before it may free memory
 			p.keep(first)

@@ -211,8 +211,8 @@ func (s *shard) Busy() bool {
 
 // OOM implements server.Memory.
 func (s *shard) OOM() string {
-	if g := s.Member(); g != nil && g.Full() {
-		return g.OOMError()
+	if g := s.Member(); g != nil {
+		return g.OOM()
 	}
 	return ""
 }
