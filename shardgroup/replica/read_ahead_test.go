@@ -41,7 +41,8 @@ func TestReadAheadIsBounded(t *testing.T) {
 					}
 				}}
 			}
-			m.pace, m.options.ReadAheadBytes = 2*time.Millisecond, window*entryBytes
+			// No entry ends at the very instant of a poll, which could find the machine between two.
+			m.pace, m.options.ReadAheadBytes = 2*readAheadPoll+time.Nanosecond, window*entryBytes
 			m.disk.Reopen()
 			m.restart()
 			g.eventually("the log is applied", func() bool { return len(m.fsm.all()) >= entries })
