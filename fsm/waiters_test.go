@@ -90,22 +90,26 @@ func TestWorkOfWaitersAddsUp(t *testing.T) {
 	}
 }
 
+// A flush counts the waiters that it passes. XADD does so only below LevelThird.
 func TestWaitersThatGoOnWaitingCount(t *testing.T) {
 	const keys = 1000
-	r := newWaitRigAt(t, slotmap.LevelSecond)
-	r.run("FLUSHDB")
-	flush := r.m.run.looked
 	var names strings.Builder
 	for i := range keys {
 		fmt.Fprint(&names, " {k}", i)
 	}
-	r.waits("a", "XREAD BLOCK 0 STREAMS"+names.String()+strings.Repeat(" 9", keys))
-	for line, least := range map[string]int{"XADD {k}0 1 f v": keys / 2, "FLUSHDB": flush + keys/20} {
-		if r.run(line); r.m.run.looked < least {
-			t.Errorf("%s counts as %d elements", line, r.m.run.looked)
+	leastOfAdd := map[slotmap.Level]int{slotmap.LevelSecond: keys / 2, slotmap.NewestLevel: 0}
+	for level, add := range leastOfAdd {
+		r := newWaitRigAt(t, level)
+		r.run("FLUSHDB")
+		flush := r.m.run.looked
+		r.waits("a", "XREAD BLOCK 0 STREAMS"+names.String()+strings.Repeat(" 9", keys))
+		for line, least := range map[string]int{"XADD {k}0 1 f v": add, "FLUSHDB": flush + keys/20} {
+			if r.run(line); r.m.run.looked < least {
+				t.Errorf("level %d: %s counts as %d elements", level, line, r.m.run.looked)
+			}
 		}
+		r.tells()
 	}
-	r.tells()
 }
 
 func TestWorkOfWaitersIsBounded(t *testing.T) {
