@@ -65,12 +65,12 @@ type MemoryRules struct {
 
 	LogFactor, Decay int // how frequencies are counted; see keyspace.Usage
 
-	ByLimit bool // Max follows from the process's limit, and is not maxmemory
-	Keeps   bool // no key is evicted, whatever the policy: there is no maxmemory
-	Short   bool // the process is near its limit, so the keys may not grow
+	ByLimit     bool // Max follows from the process's limit, and is not maxmemory
+	NeverEvicts bool // no key is evicted, whatever the policy: there is no maxmemory
+	Short       bool // the process is near its limit, so the keys may not grow
 }
 
-func (r *MemoryRules) evicts() bool { return r.Policy.By != NoEviction && !r.Keeps }
+func (r *MemoryRules) evicts() bool { return r.Policy.By != NoEviction && !r.NeverEvicts }
 
 // usage returns how the use of keys must be tracked, or nil if the policy needs no tracking.
 func (r *MemoryRules) usage() *keyspace.Usage {

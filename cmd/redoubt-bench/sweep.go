@@ -50,7 +50,7 @@ func (b *bench) sweep(ctx context.Context) error {
 		return errors.New("the sweep needs Redoubt and a server to compare it with")
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(sweepGCPercent))
-	f, err := b.startField(ctx)
+	f, err := b.startSweepServers(ctx)
 	defer f.remove()
 	if err != nil {
 		return err
@@ -119,18 +119,18 @@ func sweepRow(w sweep.Way, r sweep.Result) []string {
 	return cells
 }
 
-// field is the servers of a sweep, in the order of the systems.
-type field struct {
+// sweepServers is the servers of a sweep, in the order of the systems.
+type sweepServers struct {
 	systems          []system
 	clusters, plains []*servers // plains has only the rivals
 	dir              string     // of the certificate
 	trust            *tls.Config
 }
 
-// startField starts all servers at once: a rival's cluster takes two seconds to serve.
-func (b *bench) startField(ctx context.Context) (f *field, err error) {
+// startSweepServers starts all servers at once: a rival's cluster takes two seconds to serve.
+func (b *bench) startSweepServers(ctx context.Context) (f *sweepServers, err error) {
 	n := len(b.systems)
-	f = &field{systems: b.systems, clusters: make([]*servers, n), plains: make([]*servers, n)}
+	f = &sweepServers{systems: b.systems, clusters: make([]*servers, n), plains: make([]*servers, n)}
 	if f.dir, err = os.MkdirTemp(b.dir, "redoubt-bench-"); err != nil {
 		return f, err
 	}
@@ -159,7 +159,7 @@ func (b *bench) startField(ctx context.Context) (f *field, err error) {
 	})
 }
 
-func (f *field) remove() {
+func (f *sweepServers) remove() {
 	for _, v := range slices.Concat(f.clusters, f.plains) {
 		if v != nil {
 			v.remove()
@@ -169,7 +169,7 @@ func (f *field) remove() {
 }
 
 // complete gives a way its servers.
-func (f *field) complete(w sweep.Way) sweep.Way {
+func (f *sweepServers) complete(w sweep.Way) sweep.Way {
 	for i, sys := range f.systems {
 		v, dial := f.clusters[i], proc.Dial
 		addr := v.Addr(0)
@@ -193,7 +193,7 @@ func (f *field) complete(w sweep.Way) sweep.Way {
 	return w
 }
 
-func (f *field) dialTLS(ctx context.Context, addr string) (net.Conn, error) {
+func (f *sweepServers) dialTLS(ctx context.Context, addr string) (net.Conn, error) {
 	return (&tls.Dialer{Config: f.trust}).DialContext(ctx, "tcp", addr)
 }
 

@@ -82,7 +82,7 @@ func (s *state) newInstance(L *glua.LState) *instance {
 		chunk: s.run.chunk, callbacks: s.register(L).callbacks,
 		variables: map[*glua.Upvalue]glua.LValue{}, tables: map[*glua.LTable]bool{},
 	}
-	w := s.newSurvey(L, in)
+	w := s.newWalk(L, in)
 	for _, callback := range in.callbacks {
 		w.add(callback)
 	}
@@ -94,8 +94,8 @@ func (s *state) newInstance(L *glua.LState) *instance {
 	return in
 }
 
-// survey walks over the values of an instance, without recursion: they may nest to any depth.
-type survey struct {
+// walk visits the values of an instance, without recursion: they may nest to any depth.
+type walk struct {
 	s       *state
 	L       *glua.LState
 	in      *instance
@@ -104,9 +104,9 @@ type survey struct {
 	assigns map[*glua.FunctionProto]bool // see mayAssign
 }
 
-// newSurvey returns a survey that passes over the functions of the sandbox.
-func (s *state) newSurvey(L *glua.LState, in *instance) *survey {
-	w := &survey{s: s, L: L, in: in, seen: map[glua.LValue]bool{},
+// newWalk returns a walk that passes over the functions of the sandbox.
+func (s *state) newWalk(L *glua.LState, in *instance) *walk {
+	w := &walk{s: s, L: L, in: in, seen: map[glua.LValue]bool{},
 		assigns: map[*glua.FunctionProto]bool{}}
 	api := s.real(s.libraryAPI.RawGetString("redis").(*glua.LTable))
 	for _, t := range []*glua.LTable{api, s.texts} {
@@ -115,7 +115,7 @@ func (s *state) newSurvey(L *glua.LState, in *instance) *survey {
 	return w
 }
 
-func (w *survey) add(v glua.LValue) {
+func (w *walk) add(v glua.LValue) {
 	w.s.tick(w.L)
 	switch v.(type) {
 	case *glua.LTable, *glua.LFunction:
@@ -125,7 +125,7 @@ func (w *survey) add(v glua.LValue) {
 	}
 }
 
-func (w *survey) visit(v glua.LValue) {
+func (w *walk) visit(v glua.LValue) {
 	switch v := v.(type) {
 	case *glua.LTable:
 		w.in.tables[v] = false
@@ -144,7 +144,7 @@ func (w *survey) visit(v glua.LValue) {
 }
 
 // mayAssign reports whether a function, or one inside it, assigns to any captured variable.
-func (w *survey) mayAssign(p *glua.FunctionProto) bool {
+func (w *walk) mayAssign(p *glua.FunctionProto) bool {
 	yes, known := w.assigns[p]
 	if !known {
 		assigns := func(instruction uint32) bool { return opcode(instruction) == glua.OP_SETUPVAL }

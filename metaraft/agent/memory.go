@@ -33,7 +33,7 @@ func (ag *Agent) useMemory(before, now *config.Config) {
 func memoryRules(m *config.Memory) *fsm.MemoryRules {
 	r := &fsm.MemoryRules{
 		Samples: m.Samples, LogFactor: m.LFULogFactor, Decay: m.LFUDecayTime,
-		Keeps: m.Max == 0, Short: m.Limit.Short,
+		NeverEvicts: m.Max == 0, Short: m.Limit.Short,
 	}
 	r.Max, r.ByLimit = m.KeysMax()
 	which, by, _ := strings.Cut(m.Policy, "-")
