@@ -11,7 +11,7 @@ import (
 // cluster from electing the leader that it lacks.
 //
 // So the first round asks all peers. A peer whose answer has nothing new then rests, and each round
-// asks only the few that have rested longest. A peer that is silent, or differs, is asked each time.
+// asks only the few that have rested longest. A peer that is silent or differs is always asked.
 
 // restedPerRound is how many resting peers a round asks. In a cluster of up to nine that is all.
 const restedPerRound = 8
