@@ -9,7 +9,7 @@ import (
 
 // The latest entries stay in memory. A leader reads them to send them, and a follower to apply
 // them, a moment after they were stored. The library also reads a whole entry when it needs only
-// its term: the one before those that it sends, and on an idle leader the last one, again and again.
+// its term: the one before those that it sends, and on an idle leader the last one, repeatedly.
 //
 // So the last entry stays whatever its size. One that has to go for its size is still found until
 // the garbage collector takes it, which costs no memory, and is nearly always long enough.
