@@ -399,6 +399,12 @@ func (c *Ctx) Scan(
 	return c.Keys.DB(c.Database).Scan(cursor, count, visit)
 }
 
+// allGatesOpen reports whether Gate is known to find every slot served. A copy of the keys has the
+// gates of its own time.
+func (c *Ctx) allGatesOpen() bool {
+	return c.Frozen == nil && c.HasAllSlots != nil && c.HasAllSlots()
+}
+
 // EachKey visits all keys of the database. Handlers ask Gone about each.
 func (c *Ctx) EachKey(visit func(key []byte, v keyspace.Value, expire int64)) {
 	if c.Frozen == nil {

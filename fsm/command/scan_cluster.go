@@ -74,7 +74,7 @@ func (s *keyScan) scanCluster(c *Ctx) {
 		last = slotmap.SlotCount - 1
 	}
 	from := first + 1
-	if c.Frozen == nil && c.HasAllSlots != nil && c.HasAllSlots() { // no gate in between is shut
+	if c.allGatesOpen() {
 		from = max(from, last)
 	}
 	for slot := from; slot <= last; slot++ {
