@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 
 	"github.com/redoubtdb/redoubt/resp/long"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -150,7 +151,7 @@ func (e *Encoder) Size() int { return len(e.buf) }
 func (e *Encoder) Finish() []byte {
 	entry := seal(e.buf)
 	if cap(entry) <= encoderKeepBytes {
-		return bytes.Clone(entry)
+		return slices.Clip(bytes.Clone(entry))
 	}
 	e.buf = nil
 	return entry

@@ -2,11 +2,15 @@ package fsm
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -185,6 +189,37 @@ func TestFlushLocksSlotsWithKeys(t *testing.T) {
 		}
 		run.unlockSlots()
 	}
+}
+
+// A flush locks only some slots, and yet no read sees the middle of its transaction.
+func TestReadsBesideFlushes(t *testing.T) {
+	r := newRig(t)
+	r.run("MSET a 1 c 1")
+	var stop atomic.Bool
+	var readers sync.WaitGroup
+	for line, want := range map[string]string{
+		"GET a": "$1\r\n1\r\n", "GET c": "$1\r\n1\r\n", "EXISTS never": ":0\r\n",
+		"TTL e": ":", "PFCOUNT h": ":", "KEYS *": "*",
+	} {
+		op := r.op(line)
+		readers.Go(func() {
+			for w := new(resp.Writer); !stop.Load(); runtime.Gosched() {
+				w.Reset()
+				if r.m.View(&op, w, 0); !strings.HasPrefix(string(w.Bytes()), want) {
+					t.Errorf("%s: %q", line, w.Bytes())
+					return
+				}
+			}
+		})
+	}
+	for range 100 {
+		r.do(r.exec(nil, "KEYS *", "FLUSHALL", "SET a 1", "SET c 1", "PFADD h x"))
+		r.run("SET e 1 EX 100", "DEL e", "PFADD h y")
+		r.do(r.exec(nil, "FLUSHDB", "MSET a 1 c 1", "DBSIZE", "SCAN 0"))
+		r.run("SET e 1 EX 100")
+	}
+	stop.Store(true)
+	readers.Wait()
 }
 
 // SORT's patterns name keys in any slot only if the op says so, the level allows it, and this group
