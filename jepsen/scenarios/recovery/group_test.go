@@ -160,6 +160,9 @@ func TestRecoverAdvisesAndRefuses(t *testing.T) {
 		first := simtest.Prepare(t, c, g.replica, g.master, g.witness)
 		simtest.MustSay(t, first, g.slots.String(), "from "+string(c.ID(g.replica)), "may be lost")
 		pending("sealed for plan " + first.ID)
+		simtest.Await(t, "the plan in another node's map", func() bool {
+			return c.Node(other).Map().Group(g.id).Recovery != nil
+		})
 		mustFail(t, c.Commit(sim.Plan{Host: other, ID: first.ID}), "send node")
 		simtest.Cancel(t, c, sim.Plan{Host: other, ID: first.ID})
 		awaitNoSeeds(t, c)
