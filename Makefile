@@ -1,6 +1,6 @@
 # make up: a cluster of three masters with a replica each on ports 7000 to 7005, with standalone ports from 7100; make down stops it, its data stay.
 # make dist: archives for Linux and macOS, a .deb and an .rpm, in dist/; PLATFORMS=linux/amd64 builds for one. docs/install.md has more.
-# make test: a sample of every package, in five minutes. It needs only Go, and skips what needs a missing program.
+# make test: a sample of every package, in ten minutes. It needs only Go, and skips what needs a missing program.
 #   As root on Debian it first installs redis-server, redis-tools, tcl, iproute2, nftables, e2fsprogs and python3-redis; with Node.js 26 the
 #   libraries of the applications in JavaScript; with micromamba Valkey 9 and Redis 8, to compare the newer commands with.
 # make test-all: the slower tests, which CI runs after make test. jepsen/tier/tiers.txt lists them; docs/testing.md has more.
