@@ -1,6 +1,7 @@
 package nemesis
 
 import (
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
@@ -69,11 +70,27 @@ func anyAdministration(rng *rand.Rand, c *sim.Cluster) []string {
 	return append([]string{"CLUSTER"}, commands[rng.IntN(len(commands))]...)
 }
 
+// askedInEndedCluster returns the id of the node that a host has asked to let it join, if that
+// join is open and no host is in that cluster any more. docs/limits.md has the remedy.
+func askedInEndedCluster(c *sim.Cluster, h *sim.Host) string {
+	var join struct{ JoinCluster, JoinNode string }
+	content, err := h.Disk.LoadConfig()
+	elsewhere := func(i int) bool { return c.Node(i).Map().ClusterID != join.JoinCluster }
+	if err != nil || json.Unmarshal(content, &join) != nil || !c.All(elsewhere) {
+		return ""
+	}
+	return join.JoinNode
+}
+
 // unmanageable says what an operator cannot put right any more, "" if there is nothing. What FORGET
-// puts right, for nodes that left without the cluster's consent, does not count, nor what RESET
-// does, for nodes that were forgotten by a cluster that then ended.
+// puts right does not count: nodes that left without the cluster's consent, and a join of a cluster
+// that has ended. Nor does what RESET puts right: nodes that were forgotten by such a cluster.
 func unmanageable(c *sim.Cluster) string {
 	for i, h := range c.Hosts {
+		if asked := askedInEndedCluster(c, h); asked != "" {
+			r := c.Call(i, "CLUSTER", "FORGET", asked)
+			return fmt.Sprintf("host %d cannot give up joining a cluster that has ended: %v", i, r.Err)
+		}
 		m := h.Node.Map()
 		var gone, leaving []string
 		for _, member := range m.Nodes() {
