@@ -57,8 +57,9 @@ func TestInputsFollowTheSeed(t *testing.T) {
 		words := strings.Fields("A $value ; [ B $j $word ; ]")
 		return fmt.Sprint(newInputs(small, seed).commands(words))
 	}
-	if text(1) != text(1) || text(1) == text(2) || strings.Count(text(1), "[B ") != small.elements {
-		t.Errorf("seed 1 gives %s, and seed 2 %s", text(1), text(2))
+	first, again, other := text(1), text(1), text(2)
+	if first != again || first == other || strings.Count(first, "[B ") != small.elements {
+		t.Errorf("seed 1 gives %s and %s, and seed 2 %s", first, again, other)
 	}
 }
 
