@@ -3,6 +3,8 @@ package proc
 import (
 	"strconv"
 	"testing"
+
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 )
 
 // Addresses that clients are told but that lead nowhere: node 0 announces another client
@@ -18,7 +20,7 @@ func announced(t *testing.T, server string) {
 	c.nodes[0].args = append(c.nodes[0].args,
 		"--cluster-announce-ip", "127.0.0.1",
 		"--cluster-announce-port", strconv.Itoa(announcedPort),
-		"--cluster-announce-bus-port", strconv.Itoa(c.Port(0)+busPortOffset),
+		"--cluster-announce-bus-port", strconv.Itoa(c.Port(0)+ports.Bus),
 		"--cluster-announce-hostname", announcedHost)
 	c.nodes[1].args = append(c.nodes[1].args, "--cluster-preferred-endpoint-type", "hostname")
 	startAll(t, c)
@@ -41,7 +43,7 @@ func announcedLater(t *testing.T, server string) {
 			"cluster-announce-port", strconv.Itoa(port), "cluster-announce-hostname", host,
 			"cluster-announce-bus-port", strconv.Itoa(busPort), "cluster-announce-ip", ip), "OK")
 	}
-	announce(announcedPort, announcedHost, c.Port(0)+busPortOffset, "127.0.0.1")
+	announce(announcedPort, announcedHost, c.Port(0)+ports.Bus, "127.0.0.1")
 	cli(t, c, at(c, 1, "CONFIG", "SET", "cluster-preferred-endpoint-type", "hostname"), "OK")
 	eventually(t, "the other node hears of it", func() bool {
 		out, err := c.CLI(at(c, 1, "GET", "b")...)
@@ -76,7 +78,7 @@ func meetInHalves(t *testing.T, c *Cluster) {
 func seesAnnounced(t *testing.T, c *Cluster, host string) {
 	t.Helper()
 	port := strconv.Itoa(announcedPort)
-	bus := strconv.Itoa(c.Port(0) + busPortOffset)
+	bus := strconv.Itoa(c.Port(0) + ports.Bus)
 	line := id(t, c, 0) + " 127.0.0.1:" + port + "@" + bus + "," + host
 	contains(t, "CLUSTER NODES", cli(t, c, at(c, 1, "CLUSTER", "NODES")), line+" master")
 	contains(t, "CLUSTER NODES of itself", cli(t, c, at(c, 0, "CLUSTER", "NODES")),

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 	"unsafe"
+
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 )
 
 // startWithFiles is a program that runs the server with a low limit on open files.
@@ -73,7 +75,7 @@ func TestFewFiles(t *testing.T) {
 // crowdBus opens n silent connections to the bus, and returns when the node has accepted them all.
 func crowdBus(t *testing.T, c *Cluster, n int) {
 	t.Helper()
-	addr := local(c.Port(0) + busPortOffset)
+	addr := ports.Local(c.Port(0) + ports.Bus)
 	for range n {
 		dialRaw(t, addr)
 	}

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/form"
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 	"github.com/redoubtdb/redoubt/resp/client"
 )
 
@@ -34,7 +35,7 @@ const (
 type Cluster struct {
 	Dir    string
 	server string
-	ports  *ports
+	ports  *ports.Row
 	nodes  []*process
 	loads  []*Load
 
@@ -80,12 +81,12 @@ func build(program, dir string, flags ...string) (string, error) {
 
 // New prepares n nodes on a row of free ports; none runs. Further arguments go to each node.
 func New(server, dir string, n int, args ...string) (*Cluster, error) {
-	p, err := claimRow(n)
+	p, err := ports.Claim(n)
 	if err != nil {
 		return nil, err
 	}
 	c := &Cluster{Dir: dir, server: server, ports: p}
-	for _, port := range p.numbers {
+	for _, port := range p.Numbers {
 		c.nodes = append(c.nodes, &process{
 			host: "127.0.0.1", port: port, dir: dir, start: (*exec.Cmd).Start, args: args,
 		})
@@ -96,7 +97,7 @@ func New(server, dir string, n int, args ...string) (*Cluster, error) {
 // NewOn prepares a node for each place in a network, in a directory of its own: some servers keep
 // files with fixed names.
 func NewOn(n Network, server, dir string, args ...string) (*Cluster, error) {
-	c := &Cluster{Dir: dir, server: server, ports: &ports{}}
+	c := &Cluster{Dir: dir, server: server, ports: &ports.Row{}}
 	for i := range n.Ways().Len() {
 		p := n.node(i)
 		p.args = slices.Concat(p.args, args)
@@ -307,7 +308,7 @@ func (c *Cluster) Close() {
 	for i := range c.nodes {
 		_ = c.Signal(i, syscall.SIGKILL)
 	}
-	c.ports.release()
+	c.ports.Release()
 }
 
 // LogTail is the end of node i's log.

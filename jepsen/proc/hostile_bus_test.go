@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 )
 
@@ -85,7 +86,7 @@ type throng struct {
 func startThrong(c *Cluster) *throng {
 	w := &throng{stop: make(chan struct{})}
 	for i := range c.Len() {
-		addr := local(c.Port(i) + busPortOffset)
+		addr := ports.Local(c.Port(i) + ports.Bus)
 		for n := range strangers {
 			w.wg.Go(func() { w.annoy(addr, n) })
 		}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/resp/client"
 )
@@ -233,13 +234,13 @@ func refusedStarts(t *testing.T, server string) {
 	eventually(t, "it serves", func() bool {
 		return c.Call(0, "SET", "a", "1").Outcome == client.Done
 	})
-	bus, err := net.Listen("tcp", local(c.Port(1)+busPortOffset))
+	bus, err := net.Listen("tcp", ports.Local(c.Port(1)+ports.Bus))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer bus.Close()
 	const taken, fatal = "address already in use", "*** FATAL CONFIG FILE ERROR"
-	elsewhere := strconv.Itoa(c.Port(1) + busPortOffset + 1)
+	elsewhere := strconv.Itoa(c.Port(1) + ports.Bus + 1)
 	for _, r := range []struct {
 		what   string
 		args   []string
@@ -251,7 +252,7 @@ func refusedStarts(t *testing.T, server string) {
 		},
 		{
 			"a bus port that is taken", listening(c, 1),
-			[]string{strconv.Itoa(c.Port(1) + busPortOffset), taken},
+			[]string{strconv.Itoa(c.Port(1) + ports.Bus), taken},
 		},
 		{
 			"an unknown directive", listening(c, 1, "--no-such-thing", "x"),

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/resp/client"
 )
@@ -98,27 +99,27 @@ func installEnv(t *testing.T, repository, bin string) []string {
 // upAndDown runs the redoubt-cluster in bin from an empty directory, and uses its cluster.
 func upAndDown(t *testing.T, bin, path string) {
 	const count = 6
-	row, err := claimRow(count)
+	row, err := ports.Claim(count)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(row.release)
-	work, port := t.TempDir(), row.numbers[0]
+	t.Cleanup(row.Release)
+	work, port := t.TempDir(), row.Numbers[0]
 	run := func(command string) string {
 		return outputIn(t, work, []string{"PATH=" + path}, filepath.Join(bin, "redoubt-cluster"),
-			command, "-port", strconv.Itoa(port), "-standalone-offset", strconv.Itoa(standalonePortOffset))
+			command, "-port", strconv.Itoa(port), "-standalone-offset", strconv.Itoa(ports.Standalone))
 	}
 	t.Cleanup(func() {
 		run("down")
-		for _, port := range row.numbers {
-			if !free(port) {
+		for _, port := range row.Numbers {
+			if !ports.Free(port) {
 				t.Errorf("port %d is in use after down", port)
 			}
 		}
 	})
 	contains(t, "up", run("up"), "The cluster is ok")
 
-	c := client.NewCluster(Dial, []string{local(port)}, clientTimeout)
+	c := client.NewCluster(Dial, []string{ports.Local(port)}, clientTimeout)
 	defer c.Close()
 	if r := c.Do(t.Context(), "SET", "greeting", "hello"); r.Value.String() != "OK" {
 		t.Fatalf("SET: %+v", r)

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 )
 
 // localCluster runs redoubt-cluster for a cluster of up, in a directory of its own. All ports that
@@ -22,19 +24,19 @@ type localCluster struct {
 
 // newLocalCluster claims ports for so many nodes, and stops the nodes when the test ends.
 func newLocalCluster(t *testing.T, server string, nodes int) *localCluster {
-	row, err := claimRow(nodes)
+	row, err := ports.Claim(nodes)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(row.release)
-	l := &localCluster{t, toolBinary(t), server, filepath.Join(t.TempDir(), "data"), row.numbers}
+	t.Cleanup(row.Release)
+	l := &localCluster{t, toolBinary(t), server, filepath.Join(t.TempDir(), "data"), row.Numbers}
 	t.Cleanup(func() { l.run("down") })
 	return l
 }
 
 func (l *localCluster) command(words ...string) *exec.Cmd {
 	return exec.Command(l.program, append(words, "-server", l.server, "-dir", l.dir,
-		"-port", strconv.Itoa(l.ports[0]), "-standalone-offset", strconv.Itoa(standalonePortOffset))...)
+		"-port", strconv.Itoa(l.ports[0]), "-standalone-offset", strconv.Itoa(ports.Standalone))...)
 }
 
 func (l *localCluster) try(words ...string) (string, error) {
@@ -66,7 +68,7 @@ func oneCommand(t *testing.T, server string) {
 		return append([]string{"-c", "-p", strconv.Itoa(base + i)}, words...)
 	}
 
-	stranger, err := net.Listen("tcp", local(base+1))
+	stranger, err := net.Listen("tcp", ports.Local(base+1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,20 +81,20 @@ func oneCommand(t *testing.T, server string) {
 	_ = stranger.Close()
 
 	run("up", "Forming a cluster of 3 masters with 1 replica each",
-		"redis-cli -c -p "+strconv.Itoa(base), "http://"+local(base+upHTTPPortOffset),
-		"redis://"+local(base+standalonePortOffset), local(base+sentinelPortOffset),
+		"redis-cli -c -p "+strconv.Itoa(base), "http://"+ports.Local(base+ports.UpHTTP),
+		"redis://"+ports.Local(base+ports.Standalone), ports.Local(base+ports.Sentinel),
 		"job queues need one master", fmt.Sprintf("down -port %d -dir %s", base, data))
-	cli(t, c, []string{"--cluster", "check", local(base + 5)},
+	cli(t, c, []string{"--cluster", "check", ports.Local(base + 5)},
 		agreed, covered, "1 additional replica(s)")
 	for _, key := range []string{"a", "b", "c"} {
 		cli(t, c, on(0, "SET", key, "value of "+key), "OK")
 	}
 	nodes := cli(t, c, on(0, "CLUSTER", "MYID"))
 	run("up", "The cluster is ok") // of one that is up already
-	run("status", "HEALTHY", local(base+5))
+	run("status", "HEALTHY", ports.Local(base+5))
 	run("down")
 	for i := range count {
-		if !free(base + i) {
+		if !ports.Free(base + i) {
 			t.Errorf("port %d is still in use", base+i)
 		}
 	}
@@ -105,7 +107,7 @@ func oneCommand(t *testing.T, server string) {
 		t.Errorf("node 0 was %s and is %s", nodes, now)
 	}
 	kill(t, filepath.Join(data, "node-"+strconv.Itoa(base)+".pid"))
-	plain := []string{"-p", strconv.Itoa(base + 1 + standalonePortOffset)}
+	plain := []string{"-p", strconv.Itoa(base + 1 + ports.Standalone)}
 	cli(t, c, append(plain, "GET", "b"), "value of b") // it waits for the next master
 	run("up", "The cluster is ok")                     // starts the one that died
 	cli(t, c, on(0, "GET", "b"), "value of b")
@@ -226,7 +228,7 @@ func growAndShrink(t *testing.T, server string) {
 			name := "key" + strconv.Itoa(i)
 			contains(t, when, cli(t, c, []string{"-c", "-p", first, "GET", name}), "value of "+name)
 		}
-		cli(t, c, []string{"--cluster", "check", local(l.ports[0])}, agreed, covered, "50 keys")
+		cli(t, c, []string{"--cluster", "check", ports.Local(l.ports[0])}, agreed, covered, "50 keys")
 	}
 	run("up")
 	for i := range 50 {
@@ -243,7 +245,7 @@ func growAndShrink(t *testing.T, server string) {
 	contains(t, "remove", run("remove", third),
 		"Moving 4096 slots", "Removed the node at 127.0.0.1:"+third)
 	keys("after remove")
-	if !free(l.ports[2]) {
+	if !ports.Free(l.ports[2]) {
 		t.Error("the node that was removed still runs")
 	}
 }

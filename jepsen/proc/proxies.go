@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 )
 
 // Proxies join nodes on one machine where nobody may have network namespaces.
@@ -25,7 +27,7 @@ import (
 // is like, also to a node that is down, which ends them at once.
 type Proxies struct {
 	*Links
-	ports     *ports // those that nodes announce, then those where they listen
+	ports     *ports.Row // those that nodes announce, then those where they listen
 	listeners []net.Listener
 	running   sync.WaitGroup
 	open      context.Context
@@ -56,20 +58,20 @@ func tryProxies() error {
 
 // newProxies begins to serve for n nodes.
 func newProxies(n int, seed uint64) (Network, error) {
-	claimed, err := claimRow(2 * n)
+	claimed, err := ports.Claim(2 * n)
 	if err = errors.Join(err, tryProxies()); err != nil {
 		return nil, err
 	}
 	p := &Proxies{Links: newLinks(n, seed), ports: claimed}
 	p.open, p.close = context.WithCancel(context.Background())
 	for i := range n {
-		for _, offset := range []int{0, busPortOffset} {
-			l, err := net.Listen("tcp", local(claimed.numbers[i]+offset))
+		for _, offset := range []int{0, ports.Bus} {
+			l, err := net.Listen("tcp", ports.Local(claimed.Numbers[i]+offset))
 			if err != nil {
 				return nil, errors.Join(err, p.Close())
 			}
 			p.listeners = append(p.listeners, l)
-			p.running.Go(func() { p.serve(l, i, local(claimed.numbers[n+i]+offset)) })
+			p.running.Go(func() { p.serve(l, i, ports.Local(claimed.Numbers[n+i]+offset)) })
 		}
 	}
 	return p, nil
@@ -82,18 +84,18 @@ func (p *Proxies) Close() (err error) {
 		err = errors.Join(err, l.Close())
 	}
 	p.running.Wait()
-	p.ports.release()
+	p.ports.Release()
 	return err
 }
 
 // node is one behind its proxy.
 func (p *Proxies) node(i int) *process {
-	port := p.ports.numbers[i]
+	port := p.ports.Numbers[i]
 	return &process{
-		host: "127.0.0.1", port: port, own: p.ports.numbers[p.Len()+i], start: (*exec.Cmd).Start,
+		host: "127.0.0.1", port: port, own: p.ports.Numbers[p.Len()+i], start: (*exec.Cmd).Start,
 		args: []string{"--bind-source-addr", source(i), "--cluster-announce-ip", "127.0.0.1",
 			"--cluster-announce-port", strconv.Itoa(port),
-			"--cluster-announce-bus-port", strconv.Itoa(port + busPortOffset)},
+			"--cluster-announce-bus-port", strconv.Itoa(port + ports.Bus)},
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 )
 
 // proxyPatience is how long the tests wait for what has to come, and briefly for what must not.
@@ -26,7 +28,7 @@ func echoes(t *testing.T) *Proxies {
 	p := n.(*Proxies)
 	t.Cleanup(func() { check(t, p.Close()) })
 	for i := range p.Len() {
-		l, err := net.Listen("tcp", local(p.node(i).own))
+		l, err := net.Listen("tcp", ports.Local(p.node(i).own))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -50,7 +52,7 @@ func echoes(t *testing.T) *Proxies {
 // echo is a connection from a node, or from a client, to another node.
 func echo(t *testing.T, p *Proxies, from, to int) net.Conn {
 	t.Helper()
-	addr := local(p.node(to).port)
+	addr := ports.Local(p.node(to).port)
 	conn, err := p.Dial(t.Context(), from, addr)
 	if from == p.Len() {
 		conn, err = Dial(t.Context(), addr)

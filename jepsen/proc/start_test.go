@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 )
 
 // exitTimeout is how long a start that cannot succeed may take to say so.
@@ -60,11 +62,11 @@ func failingStarts(t *testing.T, server string) {
 		t.Errorf("who waits for the line %q waits for ever; %v", ready, err)
 	}
 
-	busPort := c.Port(1) + busPortOffset
+	busPort := c.Port(1) + ports.Bus
 	ends(t, "a client port that is taken", server, t.TempDir(),
 		listening(c, 0, "--cluster-port", strconv.Itoa(busPort)),
 		strconv.Itoa(c.Port(0)), "address already in use")
-	bus, err := net.Listen("tcp", local(busPort))
+	bus, err := net.Listen("tcp", ports.Local(busPort))
 	if err != nil {
 		t.Fatal(err)
 	}

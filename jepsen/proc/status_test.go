@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/resp/server/health"
 )
@@ -123,7 +124,7 @@ func statusOfWrongAddress(o operator) {
 		c.StandaloneAddr(0):                   "is a standalone port",
 		c.SentinelAddr(0):                     "is a Sentinel port",
 		c.Addr(2):                             "speaks HTTP",
-		local(c.Port(0) + busPortOffset):      fmt.Sprint("try port ", c.Port(0)),
+		ports.Local(c.Port(0) + ports.Bus):    fmt.Sprint("try port ", c.Port(0)),
 		redis.Start(t).Addr:                   "not Redoubt",
 		c.Addr(3):                             "give --tls",
 		c.Addr(0) + " --tls":                  "leave out --tls",

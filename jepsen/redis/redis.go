@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/jepsen/ports"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/resp/client"
 )
@@ -123,7 +124,8 @@ func try(t testing.TB, program string, args []string) (s *Server, printed string
 func launch(t testing.TB, program string, args []string) (s *Server, printed string) {
 	t.Helper()
 	dir := t.TempDir()
-	s = &Server{Port: FreePort(t), done: make(chan struct{})}
+	row := claim(t)
+	s = &Server{Port: row.Numbers[0], done: make(chan struct{})}
 	s.Addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(s.Port))
 	s.cmd = exec.Command(program, Place(args, dir, s.Port)...)
 	s.cmd.Dir, s.cmd.Stdout, s.cmd.Stderr = dir, &s.out, &s.out
@@ -132,6 +134,7 @@ func launch(t testing.TB, program string, args []string) (s *Server, printed str
 	}
 	go func() {
 		_ = s.cmd.Wait()
+		row.Release()
 		close(s.done)
 	}()
 	t.Cleanup(s.Stop)
@@ -180,18 +183,19 @@ func Place(args []string, dir string, port int) []string {
 	return append(place, args...)
 }
 
-// FreePort returns a port whose bus port, 10000 above, exists too.
+// FreePort returns a port that, with its bus port, is the test's until it ends.
 func FreePort(t testing.TB) int {
 	t.Helper()
-	for {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		port := l.Addr().(*net.TCPAddr).Port
-		_ = l.Close()
-		if port < 55000 {
-			return port
-		}
+	row := claim(t)
+	t.Cleanup(row.Release)
+	return row.Numbers[0]
+}
+
+func claim(t testing.TB) *ports.Row {
+	t.Helper()
+	row, err := ports.Claim(1)
+	if err != nil {
+		t.Fatal(err)
 	}
+	return row
 }

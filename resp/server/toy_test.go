@@ -13,7 +13,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/lua"
-	"github.com/redoubtdb/redoubt/jepsen/redis"
+	freeports "github.com/redoubtdb/redoubt/jepsen/ports"
 	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -107,19 +107,19 @@ func (w *toyWorld) start() *toyNode {
 	return n
 }
 
-// listenSomewhere listens on a free port. Another process may take one before we do.
+// listenSomewhere listens on a free port.
 func listenSomewhere(t *testing.T) (net.Listener, int) {
 	t.Helper()
-	for tries := 1; ; tries++ {
-		port := redis.FreePort(t)
-		ln, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
-		switch {
-		case err == nil:
-			return ln, port
-		case tries == 10:
-			t.Fatal(err)
-		}
+	row, err := freeports.Claim(1)
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer row.Release()
+	ln, err := net.Listen("tcp", freeports.Local(row.Numbers[0]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ln, row.Numbers[0]
 }
 
 func (n *toyNode) addr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(n.port)) }
