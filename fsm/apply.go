@@ -92,7 +92,10 @@ func (m *Machine) publish(index uint64) {
 	s.keys.Store(int64(m.keys.Len()))
 	s.expires.Store(int64(m.keys.Expires()))
 	s.mean.Store(m.keys.DB(0).MeanExpiry())
-	next, _ := m.keys.NextExpiry()
+	var next int64
+	if !m.Pause().On {
+		next, _ = m.keys.NextExpiry()
+	}
 	if limit := m.waiters.limit(); next == 0 || limit != 0 && limit < next {
 		next = limit
 	}
@@ -335,11 +338,14 @@ func (m *Machine) applyTick(body []byte) error {
 		return err
 	}
 	m.status.safe.Store(max(t.SafeIndex, m.SafeIndex()))
+	if !t.Pause.On {
+		m.followPause(t.Pause)
+	}
 	m.run.listen()
 	began := m.clock()
 	left := keyspace.ExpiryBudget{Deletions: TickMaxKeys, NameBytes: tickNameBytes}
 	for !left.Spent() {
-		d, key, ok := m.keys.Due(m.Now())
+		d, key, ok := m.keys.Due(m.expiryNow())
 		if !ok {
 			break
 		}
@@ -354,6 +360,7 @@ func (m *Machine) applyTick(body []byte) error {
 		}
 		s.Unlock()
 	}
+	m.followPause(t.Pause)
 	m.countTick(began)
 	m.serveChanged()
 	return nil

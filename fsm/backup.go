@@ -46,7 +46,7 @@ func (f *Frozen) WriteBackup(w io.Writer) error {
 	}
 	out := rdb.NewWriter(w)
 	out.Header(f.fileVersion())
-	writeKey := liveKeyWriter(out, f.state.now)
+	writeKey := liveKeyWriter(out, pauseFrom(f.state.pause).expiryTime(f.state.now))
 	for _, db := range f.databases() {
 		out.SelectDB(int(db.Number))
 		for d := range f.keys.Consume(&db) {

@@ -344,6 +344,9 @@ func DecodeTick(entry []byte) (TickBody, error) {
 func decodeTick(body []byte) (TickBody, error) {
 	d := decoder{rest: body}
 	t := TickBody{SafeIndex: d.fixed64()}
+	if len(d.rest) > 0 {
+		t.Pause = pauseFrom(d.fixed64())
+	}
 	return t, d.end()
 }
 

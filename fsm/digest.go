@@ -40,6 +40,9 @@ func (d *digest) state(s *frozenState) {
 	d.number(uint64(s.now))
 	d.number(s.rev)
 	d.number(s.safe)
+	if s.pause != 0 {
+		d.number(s.pause)
+	}
 	for i := range s.gates {
 		g := &s.gates[i]
 		d.number(uint64(g.From)<<32 | uint64(g.To)<<8 | uint64(g.Gate))

@@ -220,12 +220,17 @@ func EncodeNewTerm(h Header) []byte {
 // TickBody is what a tick carries besides the time.
 type TickBody struct {
 	SafeIndex uint64 // every data member has the log up to here
+	Pause     Pause  // what the leader's map says, if the group lacks it; needs LevelThird
 }
 
 // EncodeTick makes an entry that lets time go on and keys expire.
 func EncodeTick(h Header, t TickBody) []byte {
 	h.Kind = KindTick
-	return seal(binary.LittleEndian.AppendUint64(appendHeader(nil, h), t.SafeIndex))
+	entry := binary.LittleEndian.AppendUint64(appendHeader(nil, h), t.SafeIndex)
+	if t.Pause != (Pause{}) {
+		entry = binary.LittleEndian.AppendUint64(entry, t.Pause.number())
+	}
+	return seal(entry)
 }
 
 // EncodeDigest makes an entry after which members compare their states; id names the comparison.

@@ -27,7 +27,7 @@ type Export struct {
 	names int64 // maxChangedBytes, except in tests
 
 	handoff     uint64 // the latest epoch with which the slots were seen released
-	releaseTime int64  // the machine's time then; no client has seen the keys at a later one
+	releaseTime int64  // the time of expiry then; no client has seen the keys at a later one
 
 	rounds int // see Rounds
 	due    int // keys of the present round that are still to be sent
@@ -470,6 +470,7 @@ func (e *Export) released(handoff uint64, t *ExportTotal) (frozen *keyspace.Froz
 func (e *Export) TicksHinder(handoff uint64, until int64) bool {
 	e.m.applying.Lock()
 	defer e.m.applying.Unlock()
+	until = e.m.Pause().expiryTime(until)
 	return e.noteRelease(handoff) && e.fieldDue(until) && e.expiryDone()
 }
 
@@ -481,7 +482,7 @@ func (e *Export) noteRelease(handoff uint64) bool {
 		}
 	}
 	if e.handoff != handoff {
-		e.handoff, e.releaseTime = handoff, e.m.Now()
+		e.handoff, e.releaseTime = handoff, e.m.expiryNow()
 	}
 	return true
 }

@@ -44,6 +44,7 @@ func (m *Machine) adopt(s *frozenState) {
 	m.status.now.Store(s.now)
 	m.status.level.Store(uint32(s.level))
 	m.status.safe.Store(s.safe)
+	m.status.pause.Store(s.pause)
 	m.status.hash, m.status.hashIndex = s.logHash, s.index
 	m.followMemoryRules() // reads may come long before the next entry
 	m.publishStages()
@@ -142,6 +143,8 @@ func (l *loader) Aux(name, value []byte) (err error) {
 		err = number(value, &s.rev)
 	case auxSafe:
 		err = number(value, &s.safe)
+	case auxPause:
+		err = number(value, &s.pause)
 	case auxLogHash:
 		err = number(value, &s.logHash)
 	case auxGates:

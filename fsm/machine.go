@@ -90,6 +90,7 @@ type Machine struct {
 type status struct {
 	now     atomic.Int64
 	level   atomic.Uint32
+	pause   atomic.Uint64 // see Pause.number
 	applied atomic.Uint64
 	begun   atomic.Uint64 // see VisibleIndex
 	safe    atomic.Uint64
@@ -279,7 +280,7 @@ func (m *Machine) WatchKey(database uint32, key []byte, now int64) Watch {
 	s := m.keys.Slot(slotmap.KeySlot(key))
 	s.RLock()
 	defer s.RUnlock()
-	return observe(s, database, bytes.Clone(key), max(now, m.Now()))
+	return m.watch(s, database, key, now)
 }
 
 // WatchWhole is WatchKey for a caller who has to see every change, also those that WATCH ignores
@@ -288,9 +289,15 @@ func (m *Machine) WatchWhole(database uint32, key []byte, now int64) Watch {
 	s := m.keys.Slot(slotmap.KeySlot(key))
 	s.RLock()
 	defer s.RUnlock()
-	w := observe(s, database, bytes.Clone(key), max(now, m.Now()))
+	w := m.watch(s, database, key, now)
 	w.Digest = streamDigest(s, database, key)
 	return w
+}
+
+// watch is observe for a caller with the clock now, who has locked the slot.
+func (m *Machine) watch(s *keyspace.Slot, database uint32, key []byte, now int64) Watch {
+	now = max(now, m.Now())
+	return observe(s, database, bytes.Clone(key), m.Pause().expiryTime(now))
 }
 
 // streamDigest returns a digest of a stream with its groups, 0 for any other value.

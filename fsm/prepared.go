@@ -193,7 +193,7 @@ func (r *runner) preparedValue(c *command.Ctx) (v any, ok bool) {
 		return nil, false
 	}
 	right := func(p *prepared) bool {
-		return c.Level == p.level && c.Now <= p.until && r.m.unchanged(p)
+		return c.Level == p.level && c.ExpiryNow() <= p.until && r.m.unchanged(p)
 	}
 	if p := r.m.prepared.take(c.Args, c.Database, right); p != nil {
 		return p.value, true

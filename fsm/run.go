@@ -87,6 +87,7 @@ func (r *runner) begin(now, machine int64, h Header) {
 	r.ctx.Now, r.ctx.MachineNow, r.ctx.NeedTick, r.ctx.NeedCopy = now, machine, false, false
 	r.ctx.Level, r.seed, r.item, r.proposer = h.Level, h.Seed, 0, h.Proposer
 	r.ctx.Nodes, r.looked = h.Nodes, 0
+	r.ctx.ExpiryPaused = r.m.Pause().On
 }
 
 // reseed gives the next write of an entry its own random numbers, whatever other ops have drawn.
@@ -247,7 +248,7 @@ func (r *runner) measure(n *Notes, w *resp.Writer) (end func()) {
 
 func (r *runner) unchanged(w *Watch) bool {
 	slot := r.m.keys.Slot(slotmap.KeySlot(w.Key))
-	now := observe(slot, w.Database, w.Key, r.ctx.Now)
+	now := observe(slot, w.Database, w.Key, r.ctx.ExpiryNow())
 	if w.Digest != 0 && w.Digest != streamDigest(slot, w.Database, w.Key) {
 		return false
 	}
@@ -258,7 +259,7 @@ func (r *runner) unchanged(w *Watch) bool {
 // client may have read them, and the revision changes only when they are deleted.
 func (r *runner) losesFields(w *Watch) bool {
 	v, _, _ := r.m.keys.Slot(slotmap.KeySlot(w.Key)).In(w.Database).Lookup(w.Key)
-	return pastFields(v, r.ctx.Now) > 0
+	return pastFields(v, r.ctx.ExpiryNow()) > 0
 }
 
 // visible reports whether this group serves a watched key's slot, and so sees changes of the key.
@@ -331,7 +332,7 @@ func (r *runner) runFlush(c *command.Ctx, s *command.Spec) {
 // expire deletes a write's expired keys, and its hashes whose fields have all expired, before the
 // handler runs.
 func (r *runner) expire(s *command.Spec, c *command.Ctx) {
-	if at, ok := r.m.keys.NextExpiry(); !ok || !expired(at, c.Now) {
+	if at, ok := r.m.keys.NextExpiry(); !ok || !expired(at, c.ExpiryNow()) {
 		return // no key at all has expired
 	}
 	var err error

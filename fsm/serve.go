@@ -99,7 +99,7 @@ func (r *runner) kindOf(database uint32, key []byte) keyspace.Kind {
 func (r *runner) valueOf(database uint32, key []byte) keyspace.Value {
 	d := r.m.keys.Slot(slotmap.KeySlot(key)).In(database)
 	v, expire, ok := d.Lookup(key)
-	if !ok || expired(expire, r.ctx.Now) {
+	if !ok || expired(expire, r.ctx.ExpiryNow()) {
 		return nil
 	}
 	return v

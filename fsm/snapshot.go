@@ -34,6 +34,7 @@ const (
 	auxLogHash = "redoubt-loghash"
 	auxGates   = "redoubt-gates" // as the body of a KindGates entry
 	auxWaiters = "redoubt-waiters"
+	auxPause   = "redoubt-pause" // see Pause.number
 	auxRun     = "redoubt-keys"
 	auxDigest  = "redoubt-digest"
 )
@@ -109,6 +110,9 @@ func (f *Frozen) writeState(out *rdb.Writer) {
 	auxNumber(out, auxSafe, s.safe)
 	auxNumber(out, auxLogHash, s.logHash)
 	out.Aux(auxGates, appendGates(nil, s.gates))
+	if s.pause != 0 {
+		auxNumber(out, auxPause, s.pause)
+	}
 	if waiters := s.waiters.encode(); waiters != nil {
 		out.Aux(auxWaiters, waiters)
 	}
@@ -223,6 +227,7 @@ type frozenState struct {
 	now         int64
 	rev         uint64
 	safe        uint64
+	pause       uint64 // see Pause.number
 	logHash     uint64
 	gates       []GateChange // runs of slots with the same gate and epoch; unset gates are omitted
 	waiters     frozenWaiters
@@ -235,7 +240,7 @@ func (m *Machine) Freeze() *Frozen {
 	f := &Frozen{keys: m.keys.Freeze()}
 	f.stages = m.freezeStages()
 	f.state = frozenState{term: m.term, now: m.Now(), rev: m.keys.Rev(), safe: m.SafeIndex(),
-		gates: m.gateRuns()}
+		pause: m.status.pause.Load(), gates: m.gateRuns()}
 	f.state.index, f.state.level = m.Applied(), m.Level()
 	_, f.state.logHash = m.LogHash()
 	f.state.waiters = m.waiters.freeze()

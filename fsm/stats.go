@@ -85,7 +85,7 @@ const staleSample = 200
 func (m *Machine) countTick(began int64) {
 	m.stats.tickNanos.Add(m.clock() - began)
 	stale, seen := 0, 0
-	if at, ok := m.keys.NextExpiry(); ok && expired(at, m.Now()) {
+	if at, ok := m.keys.NextExpiry(); ok && expired(at, m.expiryNow()) {
 		m.stats.fullTicks.Add(1)
 		random := command.NewRand(m.Applied())
 		m.keys.Sample(staleSample, true, random.Intn, func(d *keyspace.Dict, pos int) {

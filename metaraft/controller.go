@@ -81,6 +81,8 @@ type controller struct {
 	seenAt time.Time    // when a round first saw that map
 
 	lastSuccessor string // see View
+
+	leases map[slotmap.Pause]time.Time // when this leader first saw each renewal (pauses.go)
 }
 
 // run brings the map up to date, then looks after the cluster until its context ends.
@@ -172,7 +174,9 @@ func (c *controller) tick() time.Duration {
 
 // round plans and acts. It returns true if it did something, so that there may be more to do.
 func (c *controller) round(ctx context.Context) (worked bool) {
-	actions := Plan(c.view(ctx, time.Now()))
+	now := time.Now()
+	v := c.view(ctx, now)
+	actions := append(c.lapsedPauses(v.Map, now), Plan(v)...)
 	if len(actions) > 0 {
 		defer c.keepAsking(ctx)()
 	}
@@ -208,6 +212,8 @@ func (a Action) logFields() []any {
 		return append(fields, "failed", a.Change.Failed)
 	case slotmap.KindSetDiskHangs:
 		return append(fields, "hangs", a.Change.DiskHangs)
+	case slotmap.KindLapsePause:
+		return []any{"change", a.Change.Kind, "pause", a.Change.Pause.Name}
 	case slotmap.KindSetWitness:
 		return append(fields, "of", a.Change.Group)
 	}

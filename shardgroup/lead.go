@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/shardgroup/plan"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -169,7 +170,7 @@ func (r *leaderTerm) round(ctx context.Context) {
 	r.tick(ctx, m)
 	r.advanceSafe(ctx)
 	r.endLostWaits()
-	if g.mover.SalvageStages(ctx, m) {
+	if r.pause(ctx, m) && g.mover.SalvageStages(ctx, m) {
 		r.gates(ctx, m)
 		r.change(ctx, &r.calls.migrations, g.mover.Advance(ctx, m, &r.wg)...)
 	}
@@ -218,6 +219,18 @@ func (r *leaderTerm) tick(ctx context.Context, m *slotmap.Map) {
 	if due && applied {
 		r.proposeExtraTicks(ctx, safe, now)
 	}
+}
+
+// pause makes the group follow the map's pause of expiry (fsm/pause.go), and reports whether it
+// does. Until then it must take on no slot, whose keys might expire.
+func (r *leaderTerm) pause(ctx context.Context, m *slotmap.Map) bool {
+	wanted := fsm.PauseOf(m)
+	if !r.g.Machine().Pause().Lacks(wanted) {
+		return true
+	}
+	r.g.proposePause(ctx, wanted)
+	r.unfinished = r.g.Machine().Pause().Lacks(wanted)
+	return !r.unfinished
 }
 
 // hasExpired reports whether a key, a field or a wait is past its time. A key lives through its

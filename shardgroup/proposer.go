@@ -77,6 +77,16 @@ func (p *proposer) proposeTicks(ctx context.Context, safe uint64, n int) (propos
 	return true, p.proposeAndWait(ctx, "tick", ticks...) == nil // a later tick makes up for a failure
 }
 
+// proposePause proposes a tick that carries a pause of expiry, or its end, and waits for it.
+func (p *proposer) proposePause(ctx context.Context, wanted fsm.Pause) {
+	if !p.stateLock.lockWithin(stateLockTime) {
+		return
+	}
+	defer p.stateLock.unlock()
+	tick := fsm.EncodeTick(p.header(fsm.KindTick, p.seq.Add(1)), fsm.TickBody{Pause: wanted})
+	_ = p.proposeAndWait(ctx, "pause", tick) // the leader loop repeats it
+}
+
 // proposeAndWait proposes entries of the leader's own and returns when they are applied here.
 func (p *proposer) proposeAndWait(ctx context.Context, what string, entries ...[]byte) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, p.opt.RequestTimeout)

@@ -86,6 +86,14 @@ func applier(k Kind) func(*draft, Change) error {
 		return applyCancelRecovery
 	case KindNameAnother:
 		return applyNameAnother
+	case KindBeginPause:
+		return applyBeginPause
+	case KindRenewPause:
+		return applyRenewPause
+	case KindEndPause:
+		return applyEndPause
+	case KindLapsePause:
+		return applyLapsePause
 	case KindRaiseLevel:
 		return applyRaiseLevel
 	case KindBeginMigrations:

@@ -44,6 +44,10 @@ const (
 	KindFinishRecovery   Kind = "finish-recovery"
 	KindCancelRecovery   Kind = "cancel-recovery"
 	KindNameAnother      Kind = "name-another"
+	KindBeginPause       Kind = "begin-pause"
+	KindRenewPause       Kind = "renew-pause"
+	KindEndPause         Kind = "end-pause"
+	KindLapsePause       Kind = "lapse-pause"
 )
 
 // The kinds that only release 0.2.0 has written. They have no constructors: see legacy.go.
@@ -108,7 +112,8 @@ type Change struct {
 	Paused     bool        `json:"paused,omitempty"`     // PauseMigration
 	At         int64       `json:"at,omitempty"`         // when the migration changed
 	Libraries  []Library   `json:"libraries,omitempty"`  // AddLibraries, SetLibraries
-	Name       string      `json:"name,omitempty"`       // DropLibrary
+	Name       string      `json:"name,omitempty"`       // DropLibrary, EndPause
+	Pause      *Pause      `json:"pause,omitempty"`      // the other changes of pauses
 
 	Node   *Node   `json:"node,omitempty"`   // AddNode, SetAddress, ReturnNode
 	Joiner *Joiner `json:"joiner,omitempty"` // AddNode, ReturnNode

@@ -11,7 +11,7 @@ import (
 func (m *Map) Check() error {
 	for _, check := range []func(*Map) error{
 		checkOrder, checkNodes, checkGroups, checkEpochs, checkSlots, checkMigrations, checkLibraries,
-		checkUsers, checkRebuilds,
+		checkUsers, checkRebuilds, checkPauses,
 	} {
 		if err := check(m); err != nil {
 			return fmt.Errorf("map version %d: %w", m.Version, err)

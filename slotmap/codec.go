@@ -27,7 +27,8 @@ type encodedMap struct {
 	Removed    []string     `json:"removed,omitempty"`
 	Succeeded  []string     `json:"succeeded,omitempty"`
 
-	SentinelMaster NodeID `json:"sentinel_master,omitempty"`
+	SentinelMaster NodeID  `json:"sentinel_master,omitempty"`
+	Pauses         []Pause `json:"pauses,omitempty"`
 }
 
 type slotRun struct {
@@ -49,7 +50,7 @@ func (m *Map) MarshalJSON() ([]byte, error) {
 		Nodes: m.nodes, Groups: m.groups, Slots: m.runs(), Libraries: m.libraries,
 		Users: m.users, UsersAt: m.usersAt, Migrations: m.migrations,
 		Rebuilds: m.rebuilds, Removed: m.removed, Succeeded: m.succeeded,
-		SentinelMaster: m.sentinelMaster,
+		SentinelMaster: m.sentinelMaster, Pauses: m.pauses,
 	})
 }
 
@@ -89,7 +90,7 @@ func Decode(b []byte) (*Map, error) {
 		ClusterID: e.ClusterID, Version: e.Version, Epoch: e.Epoch, Fence: e.Fence, Level: e.Level,
 		nodes: e.Nodes, groups: e.Groups, users: e.Users, usersAt: e.UsersAt,
 		migrations: e.Migrations, rebuilds: e.Rebuilds, removed: e.Removed, succeeded: e.Succeeded,
-		sentinelMaster: e.SentinelMaster,
+		sentinelMaster: e.SentinelMaster, pauses: e.Pauses,
 	}}
 	d.setLibraries(e.Libraries)
 	for _, run := range e.Slots {

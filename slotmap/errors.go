@@ -60,6 +60,8 @@ var (
 	ErrUsers = errors.New("the joining node would lose a user")
 	// ErrNoLibrary is returned when a library is to be removed that is not there.
 	ErrNoLibrary = errors.New("Library not found")
+	// ErrNoPause is returned when a pause of expiry is renewed or ended that is not there.
+	ErrNoPause = errors.New("no such pause of expiry")
 	// ErrLevel is returned when a node's build does not know the cluster's level.
 	ErrLevel = errors.New("the node's build is too old for this cluster")
 	// ErrVersion is returned when a change was made for another version of the map.
@@ -124,6 +126,7 @@ func codes() []coded {
 		{"bad-change", ErrBadChange}, {"bad-range", ErrBadRange}, {"unknown-kind", ErrUnknownKind},
 		{"codec", ErrCodec}, {"library", ErrLibrary}, {"no-library", ErrNoLibrary},
 		{"forgotten", ErrForgotten}, {"seized", ErrSeized}, {"users", ErrUsers},
+		{"no-pause", ErrNoPause},
 	}
 }
 

@@ -62,6 +62,7 @@ const (
 	//   - Waiters for which a stream has nothing count as no work (fsm/waiters_stream.go).
 	//   - Changes that can end no wait, such as XDEL, make no key ready (command.Ctx.Notify).
 	//   - The calls of a backup (shardgroup/backup).
+	//   - Pauses of expiry, in the map, in ticks and in snapshots (fsm/pause.go).
 	LevelThird Level = 3
 
 	// BaseLevel is known to every build that can run beside this one, so what it adds is written

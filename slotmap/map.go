@@ -33,7 +33,8 @@ type Map struct {
 	users   []*User // sorted by name
 	usersAt uint64  // version in which they changed last; 0: never
 
-	sentinelMaster NodeID // see sentinel.go; "": none
+	sentinelMaster NodeID  // see sentinel.go; "": none
+	pauses         []Pause // of expiry, sorted by name
 }
 
 // NewMap makes the map of a cluster of one node and its group, with no slots.

@@ -81,6 +81,7 @@ func (m *Map) Recovered(committed *Map, s Survey) (first *Map, released []Range)
 	d.ClusterID, d.succeeded = s.Cluster, succeeded[max(0, len(succeeded)-maxSucceeded):]
 	d.Level, d.rebuilds, d.dirty = max(m.Level, LevelThird), nil, true
 	d.Version += recoveryGap
+	d.pauses = nil // their holders must learn that writes may be lost
 	for _, n := range m.nodes {
 		n = d.editNode(n.ID)
 		n.Failed = slices.Contains(s.Lost, n.ID)

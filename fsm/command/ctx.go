@@ -41,6 +41,9 @@ type Ctx struct {
 	Nodes      keyspace.NodeLimits // of streams, as the entry says
 	Level      slotmap.Level       // of the entry: what a level means never changes
 
+	// ExpiryPaused says that no key or field expires: see ExpiryNow.
+	ExpiryPaused bool
+
 	// Micros, if set, returns Now with microseconds, for TIME.
 	Micros func() int64
 
@@ -305,12 +308,28 @@ func (c *Ctx) Touched(key []byte, e Event) {
 // would.
 func (c *Ctx) Gone(v keyspace.Value, expire int64) bool { return c.Expired(expire) || c.emptied(v) }
 
+// ExpiryNow returns the time by which keys and fields expire: Now, or 0 while expiry is paused.
+func (c *Ctx) ExpiryNow() int64 {
+	if c.ExpiryPaused {
+		return 0
+	}
+	return c.Now
+}
+
+// passed reports whether a command that gives this deadline, in the form f, deletes at once.
+func (c *Ctx) passed(deadline int64, f expireForm) bool {
+	if f.absolute() {
+		return deadline <= c.ExpiryNow()
+	}
+	return deadline <= c.Now
+}
+
 // Expired reports whether a key or a field with this expire time has expired.
 func (c *Ctx) Expired(expire int64) bool {
 	if expire == 0 {
 		return false
 	}
-	if c.Now <= expire {
+	if c.ExpiryNow() <= expire {
 		c.ValidUntil = min(c.ValidUntil, expire)
 		return false
 	}

@@ -86,7 +86,7 @@ func pastFields(c *Ctx, h *keyspace.Hash) int {
 	if !h.Timed() {
 		return 0
 	}
-	n, last := h.Expired(c.Now)
+	n, last := h.Expired(c.ExpiryNow())
 	c.Expired(last) // sets NeedTick if necessary
 	return n
 }
@@ -98,7 +98,7 @@ func (c *Ctx) emptied(v keyspace.Value) bool {
 }
 
 func (c *Ctx) allPast(h *keyspace.Hash) bool {
-	n, last := h.Expired(c.Now)
+	n, last := h.Expired(c.ExpiryNow())
 	return n == h.Len() && c.Expired(last)
 }
 

@@ -498,7 +498,7 @@ func expireFields(c *Ctx, name string, f expireForm, o fieldExpire) {
 		result = fieldMissing
 		if _, there := fieldOf(c, h, field); there {
 			if result = fieldUnchanged; o.allow(h.ExpireAt(field), deadline) {
-				result = retime(c, h, field, deadline)
+				result = retime(c, h, field, deadline, f)
 			}
 		}
 		c.W.Int(result)
@@ -521,7 +521,7 @@ func runHpersist(c *Ctx, fields [][]byte) {
 	changeFields(c, fields, EventHPersist, func(h *keyspace.Hash, field []byte) (result int64) {
 		result = fieldMissing
 		if _, there := fieldOf(c, h, field); there {
-			result = retime(c, h, field, 0)
+			result = retime(c, h, field, 0, noExpire)
 		}
 		c.W.Int(result)
 		return result
@@ -530,11 +530,11 @@ func runHpersist(c *Ctx, fields [][]byte) {
 
 // retime sets the expiry of an existing field, 0 for never. If the deadline has passed it deletes
 // the field.
-func retime(c *Ctx, h *keyspace.Hash, field []byte, deadline int64) (result int64) {
+func retime(c *Ctx, h *keyspace.Hash, field []byte, deadline int64, f expireForm) (result int64) {
 	switch {
 	case deadline == 0 && h.ExpireAt(field) == 0:
 		return fieldNoTime
-	case deadline != 0 && deadline <= c.Now:
+	case deadline != 0 && c.passed(deadline, f):
 		h.Delete(field)
 		return fieldDeleted
 	}
@@ -689,7 +689,7 @@ func runHgetex(c *Ctx, o fieldOptions) {
 		if !o.persist && deadline == 0 {
 			return fieldUnchanged
 		}
-		return retime(c, h, field, deadline)
+		return retime(c, h, field, deadline, o.form)
 	})
 }
 
@@ -742,7 +742,7 @@ func (o *fieldOptions) allows(c *Ctx, h *keyspace.Hash) bool {
 // set stores the fields, which expire at a time, 0 for never. If that time has passed they are
 // deleted again: listeners hear of both, as in Valkey.
 func (o *fieldOptions) set(c *Ctx, deadline int64) {
-	key, passed := c.Args[1], deadline != 0 && deadline <= c.Now
+	key, passed := c.Args[1], deadline != 0 && c.passed(deadline, o.form)
 	h, created, _ := editOrNew(c, key, keyspace.NewHash)
 	dropPast(c, key, h, o.fields, 2)
 	for i := 0; i < len(o.fields); i += 2 {

@@ -334,7 +334,7 @@ func expire(c *Ctx, name string, f expireForm, o expireOptions) {
 	case !found || !o.allow(old, deadline):
 		c.W.Int(0)
 		return
-	case deadline <= c.Now:
+	case c.passed(deadline, f):
 		c.Del(c.Args[1], EventDel)
 	default:
 		c.SetExpireAt(c.Args[1], deadline)
@@ -755,7 +755,7 @@ func runRestore(c *Ctx, o restoreOptions) {
 	if o.ttl != 0 && !o.absolute {
 		o.ttl += c.Now
 	}
-	if o.ttl != 0 && o.ttl <= c.Now {
+	if o.ttl != 0 && o.ttl <= c.ExpiryNow() {
 		if exists {
 			c.Del(key, EventDel)
 		}

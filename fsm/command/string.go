@@ -284,7 +284,7 @@ func runGetex(c *Ctx, o setOptions) {
 	}
 	c.W.Bulk(s.Bytes())
 	switch {
-	case o.form.absolute() && deadline <= c.Now:
+	case o.form.absolute() && c.passed(deadline, o.form):
 		c.Del(c.Args[1], EventDel)
 	case o.form != noExpire:
 		c.SetExpireAt(c.Args[1], deadline)
@@ -1003,7 +1003,7 @@ func (o *increxOptions) store(c *Ctx, sum []byte, deadline int64, e Event) {
 		}
 	case o.form == noExpire || o.onlyFirst && old != 0:
 		c.PutString(key, sum, old, e)
-	case deadline <= c.Now:
+	case c.passed(deadline, o.form):
 		c.Del(key, EventDel)
 	default:
 		c.PutString(key, sum, deadline, e)

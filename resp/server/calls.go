@@ -18,7 +18,8 @@ import (
 //
 //	to all nodes   subscribers (subscribers.go), scripts (scripts_everywhere.go),
 //	               CONFIG SET (configure.go), DEBUG
-//	to a master    key events (events.go), counts of keys (all_keys.go), WAIT (wait_groups.go), DEBUG
+//	to a master    key events (events.go), counts of keys (all_keys.go), WAIT (wait_groups.go),
+//	               EXPIRY (expiry.go), DEBUG
 
 // refreshPeriod is how often a node with a standalone port repeats its periodic calls.
 const refreshPeriod = time.Second
@@ -152,6 +153,7 @@ func (s *Server) startRemote() {
 	callKeyCount.handle(s, s.answerKeyCount)
 	callCopies.handle(s, s.answerCopies)
 	callDebugKeys.handle(s, s.answerDebugKeys)
+	callPause.handle(s, s.answerPause)
 	if s.cfg.Load().Standalone.Open() {
 		s.wg.Go(func() { s.repeat(s.refreshKeyCounts) })
 		s.wg.Go(func() { s.repeat(s.renewShardMessages) })

@@ -155,6 +155,7 @@ func families(own ownScripts) [][]front {
 		saveCommands(),
 		syncCommands(),
 		debugCommands(),
+		expiryCommands(),
 		computing(measureCommands()),
 		moduleCommands(),
 	}

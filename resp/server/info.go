@@ -70,7 +70,7 @@ func (s *Server) Info() *info.Data {
 	d.Databases = s.inspect.Data().Databases()
 	keys := s.inspect.Data().Stats()
 	d.LoadedKeys, d.StaleShare = keys.Loaded, keys.Expiry.StaleShare
-	d.CurrentExcessNanos = keys.CurrentExcessNanos
+	d.CurrentExcessNanos, d.ExpiryPaused = keys.CurrentExcessNanos, keys.Pause.On
 	return d
 }
 

@@ -170,6 +170,7 @@ type Admin interface {
 	ConfigFile
 	UserFile
 	UserChanger
+	PauseChanger
 	LibraryChanger
 }
 
@@ -241,6 +242,11 @@ type UserChanger interface {
 	ChangeUsers(ctx context.Context, c slotmap.Change) error
 }
 
+// PauseChanger changes the pauses of expiry in the map. It returns once this node has the new map.
+type PauseChanger interface {
+	ChangePause(ctx context.Context, c slotmap.Change) error
+}
+
 // LibraryChanger changes the cluster's libraries of functions. It returns once the map has the
 // change.
 type LibraryChanger interface {
@@ -291,6 +297,7 @@ type KeyStats struct {
 	Bytes        int64 // current memory use of the keys
 	Loaded       int64 // from the last snapshot that was loaded
 	Expiry       fsm.Expiry
+	Pause        fsm.Pause // of expiry, as the group's log has it
 
 	// For how long the keys have taken more than maxmemory: in all, and since they last took less.
 	ExcessNanos, CurrentExcessNanos int64

@@ -323,6 +323,11 @@ func (ad *admin) ChangeUsers(ctx context.Context, c slotmap.Change) error {
 	return ad.changeEverywhere(ctx, c)
 }
 
+// ChangePause implements server.PauseChanger.
+func (ad *admin) ChangePause(ctx context.Context, c slotmap.Change) error {
+	return ad.changeEverywhere(ctx, c)
+}
+
 // userFile is the path of the aclfile; a relative one begins at dir.
 func (ad *admin) userFile() string {
 	cfg := ad.Config.Load()

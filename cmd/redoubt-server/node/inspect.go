@@ -210,7 +210,7 @@ func (d dataInspector) Stats() server.KeyStats {
 		Loaded: d.agent.Stats.Loaded(), Expiry: d.agent.Stats.Expiry()}
 	stats.ExcessNanos, stats.CurrentExcessNanos = d.agent.Stats.ExcessNanos()
 	if m := d.shard.Machine(); m != nil {
-		stats.Bytes = m.Bytes()
+		stats.Bytes, stats.Pause = m.Bytes(), m.Pause()
 	}
 	return stats
 }

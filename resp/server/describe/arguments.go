@@ -273,6 +273,9 @@ exists +key#0
 expire key#0 seconds:integer [condition@7.0.0(NX|XX|GT|LT)]
 expireat key#0 unix-time-seconds:unix-time [condition@7.0.0(NX|XX|GT|LT)]
 expiretime key#0
+expiry|pause name seconds:integer
+expiry|renew name seconds:integer
+expiry|resume name
 failover [target=TO(host port:integer [FORCE])] [ABORT] [milliseconds:integer=TIMEOUT]
 fcall function numkeys:integer [+key#0] [+arg]
 fcall_ro function numkeys:integer [+key#0] [+arg]

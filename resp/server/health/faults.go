@@ -53,6 +53,10 @@ func (j *judge) findFaults() {
 				"fails to fetch the keys of migration %s: %s", m.ID, m.Problem)
 		}
 	}
+	for _, p := range j.Map.Pauses() {
+		j.add(Finding{Code: ExpiryPaused, Text: "No key expires, because of the pause " + p.Name,
+			Next: fmt.Sprintf("It ends %d s after the program that renews it", p.Seconds)})
+	}
 	if len(j.Behind) > 0 {
 		text := fmt.Sprintf("The cluster stays at level %d because of %s", j.Map.Level,
 			j.addrs(j.Behind))

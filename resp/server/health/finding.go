@@ -67,6 +67,7 @@ const (
 	MigrationStuck   Code = "migration-stuck"
 	CertificateEnds  Code = "certificate-ends"
 	UpgradePending   Code = "upgrade-pending"
+	ExpiryPaused     Code = "expiry-paused"
 	OneMachine       Code = "one-machine"
 )
 
@@ -108,6 +109,7 @@ var rules = []Rule{
 	{CertificateEnds, Warning, "a certificate ends within 14 days", ""},
 	{Indeterminate, Note, "writes were lately answered INDETERMINATE", ""},
 	{UpgradePending, Note, "nodes hold the level back", ""},
+	{ExpiryPaused, Note, "no key expires, as during a live import", ""},
 	{OneMachine, Note, "all nodes are on one machine", ""},
 }
 

@@ -57,7 +57,8 @@ type Data struct {
 	Percentiles func() map[string][]Percentile  // by command
 	HotWindow   HotWindow
 
-	LoadedKeys         int64   // of the last snapshot that was loaded
+	LoadedKeys         int64 // of the last snapshot that was loaded
+	ExpiryPaused       bool
 	StaleShare         float64 // estimated share of keys with a TTL that have expired
 	CurrentExcessNanos int64   // since the keys last took less than maxmemory; 0: they do now
 

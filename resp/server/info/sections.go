@@ -186,6 +186,7 @@ func writeStats(d *Data, b *text) {
 	b.put("expired_stale_perc", fmt.Sprintf("%.2f", d.StaleShare*100))
 	b.put("expired_time_cap_reached_count", c.FullTicks)
 	b.put("expire_cycle_cpu_milliseconds", time.Duration(c.ExpiryNanos).Milliseconds())
+	b.flag("expiry_paused", d.ExpiryPaused)
 	b.put("evicted_keys", c.EvictedKeys)
 	b.put("total_eviction_exceeded_time", time.Duration(c.ExcessNanos).Milliseconds())
 	// CONFIG RESETSTAT also restarts the current period above maxmemory.
