@@ -34,6 +34,7 @@ func rules() map[string][]string {
 		"fsm/lua":            {"fsm/lua/syntax", "fsm/command", "fsm/keyspace", "resp", "slotmap"},
 		"fsm":                {"fsm/command", "fsm/keyspace", "persistence/rdb", "resp", "slotmap"},
 		"persistence/rdb":    {"persistence/layout"},
+		"persistence/aof":    {"resp"},
 		"shardgroup/bus":     {"slotmap"},
 		"shardgroup/replica": {"persistence", "shardgroup/bus", "shardgroup/timing"},
 		"shardgroup/tunnel":  {"shardgroup/bus"},
