@@ -28,6 +28,7 @@ type Value struct {
 	Key
 	Usage
 	Payload []byte // as DUMP gives it; nil if it exceeds the limit of ReadRaw
+	Encoded []byte // as the file has it; nil if that exceeds the limit
 
 	Elements int64 // how many a Handler would receive
 	Expanded int64 // their bytes, without compression
@@ -65,7 +66,7 @@ type rawReader struct {
 // than its keys, that is an error after the last key.
 func (r *Reader) ReadRaw(h RawHandler, limit int) error {
 	r.h, r.raw = nopHandler{}, &rawReader{h: h, limit: limit}
-	if err := r.read(); err != nil {
+	if err := r.read(); err != nil || r.head {
 		return err
 	}
 	return r.located(r.checkEnd())
@@ -117,7 +118,7 @@ func (r *Reader) rawKey(k Key, usage Usage, valueType byte) error {
 	if newer {
 		all.limit, r.h = raw.limit, &all
 	}
-	r.src.beginCopy(append(raw.payload[:0], valueType), raw.limit)
+	r.src.beginCopy(append(raw.payload[:0], valueType), raw.limit, r.Overflow)
 	if err := r.whole(k, valueType); err != nil {
 		return err
 	}
@@ -126,8 +127,14 @@ func (r *Reader) rawKey(k Key, usage Usage, valueType byte) error {
 	v.Elements, v.Expanded = r.elements, r.expanded
 	v.LastMs = min(r.lastMs, cmp.Or(k.ExpireMs, math.MaxInt64))
 	payload, whole := r.src.endCopy()
+	if err := r.src.copied.err; err != nil {
+		return fromHandler(err)
+	}
+	if whole {
+		v.Encoded = payload[1:]
+	}
 	switch {
-	case newer && !all.over:
+	case whole && newer && !all.over:
 		v.Payload = all.dump(k.Kind)
 	case whole && !newer:
 		version := uint16(min(r.version, versionCommon))

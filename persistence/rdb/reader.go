@@ -43,9 +43,14 @@ type Element struct {
 
 // Reader reads a dump file.
 type Reader struct {
-	src *source
-	h   Handler
-	raw *rawReader // set by ReadRaw only
+	// Overflow, if set, receives the bytes of each value that exceeds the limit of ReadRaw, before
+	// the handler gets its key. For ReadElements they are a file with the value at Offset 0.
+	Overflow io.Writer
+
+	head bool // other data follow the file
+	src  *source
+	h    Handler
+	raw  *rawReader // set by ReadRaw only
 
 	version  int
 	db       int
@@ -64,6 +69,19 @@ type Reader struct {
 // than the file.
 func NewReader(r io.Reader) *Reader {
 	return &Reader{src: newSource(r), usage: unknownUsage(), longest: maxStringBytes}
+}
+
+// NewHeadReader is NewReader for a file that other data follow, as on a replication link or in an
+// append-only file. It waits for no byte beyond the file.
+func NewHeadReader(r io.Reader) *Reader {
+	reader := NewReader(r)
+	reader.head = true
+	return reader
+}
+
+// Rest returns what follows the file, once that is read.
+func (r *Reader) Rest() io.Reader {
+	return io.MultiReader(bytes.NewReader(r.src.buf[r.src.pos:r.src.end]), r.src.r)
 }
 
 // Read reads the file to its end and passes its contents to h. A problem with the file is returned

@@ -29,6 +29,9 @@ type copied struct {
 	from   int  // first byte of the source's buffer that is not copied yet
 	limit  int  // how many bytes at most
 	over   bool // the limit was exceeded: bytes holds only a prefix
+
+	overflow io.Writer // takes all but the first byte once the limit is exceeded; may be nil
+	err      error     // of overflow
 }
 
 const readBufferBytes = 64 << 10
@@ -50,8 +53,8 @@ func (s *source) checksum() uint64 {
 }
 
 // beginCopy appends what is taken from now on to dst, as long as that has at most limit bytes.
-func (s *source) beginCopy(dst []byte, limit int) {
-	s.copied = copied{wanted: true, bytes: dst, from: s.pos, limit: limit}
+func (s *source) beginCopy(dst []byte, limit int, overflow io.Writer) {
+	s.copied = copied{wanted: true, bytes: dst, from: s.pos, limit: limit, overflow: overflow}
 }
 
 // endCopy returns what was taken since beginCopy; whole is false if that was beyond the limit.
@@ -68,8 +71,21 @@ func (s *source) copyTaken() {
 	}
 	taken := s.buf[c.from:s.pos]
 	c.from = s.pos
-	if c.over = c.over || len(c.bytes)+len(taken) > c.limit; !c.over {
+	switch {
+	case c.over:
+		c.spill(taken)
+	case len(c.bytes)+len(taken) > c.limit:
+		c.over = true
+		c.spill(c.bytes[1:])
+		c.spill(taken)
+	default:
 		c.bytes = long.Append(c.bytes, taken)
+	}
+}
+
+func (c *copied) spill(b []byte) {
+	if c.overflow != nil && c.err == nil {
+		_, c.err = c.overflow.Write(b)
 	}
 }
 

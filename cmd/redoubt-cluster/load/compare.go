@@ -12,6 +12,7 @@ import (
 	"github.com/tidwall/resp"
 	"github.com/zeebo/xxh3"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/target"
 	"github.com/redoubtdb/redoubt/persistence/layout"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 )
@@ -63,44 +64,44 @@ func (c *comparePass) payloadBytes() int {
 	if !c.values {
 		return 0
 	}
-	return c.limits.stream
+	return c.limits.Stream
 }
 
 func (*comparePass) Function([]byte) error { return nil }
 
 func (c *comparePass) Value(v rdb.Value) error {
 	if c.leavesOut(v) {
-		return c.pipelines.ctx.Err()
+		return c.pipelines.Err()
 	}
 	if c.isExpired(v) { // it was not sent
 		c.comparison.expired.Add(1)
-		return c.pipelines.ctx.Err()
+		return c.pipelines.Err()
 	}
 	want := &wanted{expireMs: v.ExpireMs, lastMs: v.LastMs}
-	requests := []*request{newRequest(v.DB, v.Name, "PEXPIRETIME", v.Name)}
+	requests := []*target.Request{target.NewRequest(v.DB, v.Name, "PEXPIRETIME", v.Name)}
 	switch {
 	case !c.values:
-		requests[0] = existsRequest(v)
-	case v.Payload != nil && v.Expanded <= int64(c.limits.stream):
+		requests[0] = target.Exists(v)
+	case v.Payload != nil && v.Expanded <= int64(c.limits.Stream):
 		want.payload = bytes.Clone(v.Payload)
-		dump := newRequest(v.DB, v.Name, "DUMP", v.Name)
-		dump.answerBytes = len(v.Payload)
+		dump := target.NewRequest(v.DB, v.Name, "DUMP", v.Name)
+		dump.AnswerBytes = len(v.Payload)
 		requests = append(requests, dump)
 	}
 	for _, r := range requests {
-		r.want = want
+		r.Note = want
 	}
 	want.waiting = len(requests)
-	return c.pipelines.add(requests...)
+	return c.pipelines.Add(requests...)
 }
 
 // answered takes an answer to EXISTS, PEXPIRETIME or DUMP, and counts the key at its last one.
-func (c *comparison) answered(r *request, answer resp.Value) error {
+func (c *comparison) answered(r *target.Request, answer resp.Value) error {
 	const noKey = -2 // of PEXPIRETIME, which says -1 for a key that does not expire
-	w, soon := r.want, time.Now().Add(clockSlack).UnixMilli()
+	w, soon := r.Note.(*wanted), time.Now().Add(clockSlack).UnixMilli()
 	switch {
 	case answer.Type() == resp.Error:
-		return fmt.Errorf("asking for key %q: %s", r.key, answer)
+		return fmt.Errorf("asking for key %q: %s", r.Key, answer)
 	case !c.values:
 		w.gone = answer.Integer() == 0
 	case answer.IsNull(), answer.Type() == resp.Integer && answer.Integer() == noKey:
@@ -115,9 +116,9 @@ func (c *comparison) answered(r *request, answer resp.Value) error {
 	case w.gone && w.lastMs <= soon:
 		c.expired.Add(1)
 	case w.gone:
-		c.missing.add(r.key)
+		c.missing.add(r.Key)
 	case w.differs:
-		c.different.add(r.key)
+		c.different.add(r.Key)
 	case w.payload == nil:
 		c.unread.Add(1)
 	default:

@@ -219,8 +219,9 @@ func (im *importer) isKnownDamage(err error) bool {
 // report prints what the second pass has done.
 func (im *importer) report(libraries int) {
 	took := time.Since(im.began).Round(10 * time.Millisecond)
-	fmt.Printf("Loaded %d of %d keys in %v%s\n", im.loaded.Load(), im.found, took, counts(
-		count{im.kept.Load(), "keys there already"}, count{im.expired.Load(), "expired keys"},
+	fmt.Printf("Loaded %d of %d keys in %v%s\n", im.counts.Loaded.Load(), im.found, took, counts(
+		count{im.counts.Kept.Load(), "keys there already"},
+		count{im.counts.Expired.Load(), "expired keys"},
 		count{im.leftOut.Load(), "keys of other slots"},
 		count{int64(libraries), "libraries of functions"}))
 }
@@ -228,7 +229,7 @@ func (im *importer) report(libraries int) {
 // findEvicted is the third pass, for a cluster that may have evicted keys while they were loaded.
 // It fails unless all of them are still there.
 func (j *job) findEvicted(ctx context.Context) error {
-	if !j.target.mayEvict(ctx) {
+	if !j.mayEvict(ctx) {
 		return nil
 	}
 	found := &comparison{}

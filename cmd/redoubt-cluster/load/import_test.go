@@ -18,10 +18,10 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/target"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/resp/client"
-	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // TestValuesInParts builds all values of a file from parts, in a real redis-server, and compares
@@ -30,7 +30,7 @@ func TestValuesInParts(t *testing.T) {
 	dir := t.TempDir()
 	from := redis.StartAlone(t, "--dir", dir, "--dbfilename", "dump.rdb")
 	to := redis.StartCluster(t)
-	source, target := connect(t, from.Addr), connect(t, to.Addr)
+	source, dest := connect(t, from.Addr), connect(t, to.Addr)
 	long := strings.Repeat("long", 50_000)
 	for _, words := range [][]string{
 		{"SET", "text", long}, {"SET", "number", "12345"},
@@ -50,21 +50,21 @@ func TestValuesInParts(t *testing.T) {
 	text := must(t, source, "DEBUG", "DIGEST").String()
 	im := open(t, filepath.Join(dir, "dump.rdb"), to.Addr)
 	// What is compressed may take little of the file, and have no payload all the same.
-	for _, im.limits = range []importLimits{{value: oneCommandBytes}, {}} {
+	for _, im.limits = range []target.Limits{{Value: target.DefaultLimits.Value}, {}} {
 		if err := im.load(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if got := must(t, target, "DEBUG", "DIGEST").String(); got != text {
+		if got := must(t, dest, "DEBUG", "DIGEST").String(); got != text {
 			t.Errorf("digest %s, want %s", got, text)
 		}
 		im.keep = true // the second time all keys are there
 	}
-	if loaded, kept := im.loaded.Load(), im.kept.Load(); loaded != 8 || kept != 8 {
+	if loaded, kept := im.counts.Loaded.Load(), im.counts.Kept.Load(); loaded != 8 || kept != 8 {
 		t.Errorf("%d keys loaded, %d kept", loaded, kept)
 	}
 	for _, line := range []string{"XINFO STREAM stream FULL", "PEXPIRETIME mortal"} {
 		words := strings.Fields(line)
-		got, want := known(must(t, target, words...)), known(must(t, source, words...))
+		got, want := known(must(t, dest, words...)), known(must(t, source, words...))
 		if got != want {
 			t.Errorf("%s:\n%.3000s\nwant\n%.3000s", words, got, want)
 		}
@@ -82,7 +82,7 @@ func TestCompressedValueIsSentInParts(t *testing.T) {
 	must(t, source, "SAVE")
 	to := redis.StartCluster(t)
 	im := open(t, filepath.Join(dir, "dump.rdb"), to.Addr)
-	im.limits = importLimits{value: 2000, stream: 2000, expandedStream: 20_000}
+	im.limits = target.Limits{Value: 2000, Stream: 2000, ExpandedStream: 20_000}
 	if err := im.load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -99,8 +99,8 @@ func TestCompressedValueIsSentInParts(t *testing.T) {
 func TestPartsAreEvicted(t *testing.T) {
 	const elements, elementBytes = 100, 100_000
 	to := redis.StartCluster(t)
-	target := connect(t, to.Addr)
-	must(t, target, "CONFIG", "SET", "maxmemory", "7mb", "maxmemory-policy", "allkeys-random")
+	dest := connect(t, to.Addr)
+	must(t, dest, "CONFIG", "SET", "maxmemory", "7mb", "maxmemory-policy", "allkeys-random")
 	im := open(t, writeFile(t, func(w *rdb.Writer) {
 		w.Begin(rdb.List, []byte("list"), elements)
 		for range elements {
@@ -110,7 +110,7 @@ func TestPartsAreEvicted(t *testing.T) {
 	if err := im.load(t.Context()); err == nil {
 		t.Error("a value was loaded for which there is no room")
 	}
-	if n := must(t, target, "LLEN", "list").Integer(); n != 0 {
+	if n := must(t, dest, "LLEN", "list").Integer(); n != 0 {
 		t.Errorf("the list has %d of its %d elements", n, elements)
 	}
 }
@@ -130,7 +130,8 @@ func TestLargeValueExpiresOnItsWay(t *testing.T) {
 	if err := im.load(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if loaded, expired := im.loaded.Load(), im.expired.Load(); loaded != 1 || expired != 1 {
+	loaded, expired := im.counts.Loaded.Load(), im.counts.Expired.Load()
+	if loaded != 1 || expired != 1 {
 		t.Errorf("%d keys loaded, %d expired", loaded, expired)
 	}
 }
@@ -149,8 +150,9 @@ func TestOwnClockIsAhead(t *testing.T) {
 	if err := im.load(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if must(t, connect(t, to.Addr), "EXISTS", "alive").Integer() != 1 || im.expired.Load() != 1 {
-		t.Errorf("%d keys loaded, %d expired", im.loaded.Load(), im.expired.Load())
+	if must(t, connect(t, to.Addr), "EXISTS", "alive").Integer() != 1 ||
+		im.counts.Expired.Load() != 1 {
+		t.Errorf("%d keys loaded, %d expired", im.counts.Loaded.Load(), im.counts.Expired.Load())
 	}
 }
 
@@ -158,10 +160,11 @@ func TestOwnClockIsAhead(t *testing.T) {
 // another one.
 func TestMasterWithoutTheDatabase(t *testing.T) {
 	to := redis.StartCluster(t) // it has database 0 only
-	s := newSender(open(t, writeFile(t, func(*rdb.Writer) {}), to.Addr).target)
-	defer s.close()
-	set := newRequest(1, []byte("k"), "SET", "k", "v")
-	if again, cause, _ := s.round(t.Context(), []*request{set}, succeeded); len(again) != 1 {
+	s := open(t, writeFile(t, func(*rdb.Writer) {}), to.Addr).target.NewSender()
+	defer s.Close()
+	set := target.NewRequest(1, []byte("k"), "SET", "k", "v")
+	again, cause, _ := s.Round(t.Context(), []*target.Request{set}, target.Succeeded)
+	if len(again) != 1 {
 		t.Errorf("the request is not sent again: %v", cause)
 	}
 	if must(t, connect(t, to.Addr), "EXISTS", "k").Integer() != 0 {
@@ -209,7 +212,7 @@ func open(t *testing.T, file, addr string) *importer {
 		t.Fatal(err)
 	}
 	im := j.add(io.NewSectionReader(f, 0, info.Size()), file, nil)
-	im.limits = importLimits{} // all values are built from parts
+	im.limits = target.Limits{} // all values are built from parts
 	return im
 }
 
@@ -254,49 +257,15 @@ func TestImportWithoutACluster(t *testing.T) {
 	}
 }
 
-// Only answers which say that a command did not run, or may not have, let it be sent again.
-func TestJudge(t *testing.T) {
-	for text, want := range map[string]string{
-		"OK":                              "false false",
-		"BUSYKEY Target key name already": "false false",
-		"OOM command not allowed":         "false false",
-		"MISCONF Errors writing":          "false false",
-		"MOVED 1 127.0.0.1:7000":          "true false",
-		"TRYAGAIN":                        "true false",
-		"NOTRUN this command":             "true false",
-		"CLUSTERDOWN The cluster is down": "true false",
-		"READONLY You can't write":        "true false",
-		"INDETERMINATE the write may":     "true true",
-	} {
-		v := resp.ErrorValue(fmt.Errorf("%s", text))
-		if text == "OK" {
-			v = resp.SimpleStringValue(text)
-		}
-		again, unsure := judge(v)
-		if got := fmt.Sprint(again, unsure); got != want {
-			t.Errorf("%s: %s, want %s", text, got, want)
-		}
-	}
-}
-
-func TestPartsAreInTheSlotOfTheirKey(t *testing.T) {
-	for _, key := range []string{"a", "", "{tag}x", "}{", "{}", "x{y}z"} {
-		name := partsNames([]byte(key))[0]
-		if slotmap.KeySlot(name) != slotmap.KeySlot([]byte(key)) {
-			t.Errorf("%q: %s", key, name)
-		}
-	}
-}
-
 // Keys of other slots are neither loaded nor in the way.
 func TestImportOfSomeSlots(t *testing.T) {
 	dir := t.TempDir()
 	from := redis.StartAlone(t, "--dir", dir, "--dbfilename", "dump.rdb")
 	to := redis.StartCluster(t)
-	source, target := connect(t, from.Addr), connect(t, to.Addr)
+	source, dest := connect(t, from.Addr), connect(t, to.Addr)
 	must(t, source, "MSET", "a", "old", "b", "old", "c", "old", "d", "old") // 15495, 3300, 7365, 11298
 	must(t, source, "SAVE")
-	must(t, target, "SET", "c", "new")
+	must(t, dest, "SET", "c", "new")
 	err := runImport(t, []string{
 		filepath.Join(dir, "dump.rdb"), "--addr", to.Addr, "--slots", "15495,0-5460",
 	})
@@ -304,7 +273,7 @@ func TestImportOfSomeSlots(t *testing.T) {
 		t.Fatal(err)
 	}
 	for key, want := range map[string]string{"a": "old", "b": "old", "c": "new", "d": ""} {
-		if got := must(t, target, "GET", key).String(); got != want {
+		if got := must(t, dest, "GET", key).String(); got != want {
 			t.Errorf("%s is %q, want %q", key, got, want)
 		}
 	}
@@ -318,7 +287,7 @@ func TestLargeStreamKeepsWhatIsPending(t *testing.T) {
 	} {
 		dir, to := t.TempDir(), redis.StartCluster(t)
 		source := connect(t, redis.StartAlone(t, "--dir", dir, "--dbfilename", "dump.rdb").Addr)
-		target := connect(t, to.Addr)
+		dest := connect(t, to.Addr)
 		for i := range 5 {
 			must(t, source, "XADD", "s", fmt.Sprint(i+1), "f", "v")
 		}
@@ -327,12 +296,12 @@ func TestLargeStreamKeepsWhatIsPending(t *testing.T) {
 		for line := range strings.SplitSeq(groups+removal+";SAVE", ";") {
 			must(t, source, strings.Fields(line)...)
 		}
-		must(t, target, "SET", string(partsNames([]byte("s"))[1]), "left")
+		must(t, dest, "SET", string(target.PartsNames([]byte("s"))[1]), "left")
 		if err := open(t, filepath.Join(dir, "dump.rdb"), to.Addr).load(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		for _, words := range [][]string{{"XINFO", "STREAM", "s", "FULL"}, {"KEYS", "*"}} {
-			got, want := known(must(t, target, words...)), known(must(t, source, words...))
+			got, want := known(must(t, dest, words...)), known(must(t, source, words...))
 			if got != want {
 				t.Errorf("after %s:\n%s\nwant\n%s", removal, got, want)
 			}
@@ -344,7 +313,7 @@ func TestLargeStreamKeepsWhatIsPending(t *testing.T) {
 // checked.
 func TestImportOfSeveralFiles(t *testing.T) {
 	to := redis.StartCluster(t)
-	target := connect(t, to.Addr)
+	dest := connect(t, to.Addr)
 	args := []string{"--addr", to.Addr}
 	for _, key := range []string{"a", "b"} {
 		args = append(args, writeFile(t, func(w *rdb.Writer) {
@@ -353,24 +322,24 @@ func TestImportOfSeveralFiles(t *testing.T) {
 			w.Element(rdb.Element{A: []byte("v")})
 		}))
 	}
-	must(t, target, "SET", "b", "old")
+	must(t, dest, "SET", "b", "old")
 	if err := runImport(t, args); err == nil || !strings.Contains(err.Error(), args[3]) {
 		t.Errorf("the error does not name the second file: %v", err)
 	}
-	must(t, target, "DEL", "b")
+	must(t, dest, "DEL", "b")
 	if err := runImport(t, args); err != nil { // it fails if the first attempt has loaded anything
 		t.Fatal(err)
 	}
-	if n := must(t, target, "DBSIZE").Integer(); n != 2 {
+	if n := must(t, dest, "DBSIZE").Integer(); n != 2 {
 		t.Errorf("%d keys were loaded", n)
 	}
-	must(t, target, "FCALL", "f", "0")
+	must(t, dest, "FCALL", "f", "0")
 }
 
 // The keys at the head of an append-only file are not all of its data.
 func TestImportOfAppendOnlyFiles(t *testing.T) {
 	to := redis.StartCluster(t)
-	target := connect(t, to.Addr)
+	dest := connect(t, to.Addr)
 	for name, c := range map[string]struct{ base, tail, want string }{
 		"commands follow":         {"0", "*2\r\n$3\r\nDEL\r\n$1\r\na\r\n", "append-only"},
 		"a time stamp follows":    {"0", "#TS:1\r\n", "append-only"},
@@ -389,7 +358,7 @@ func TestImportOfAppendOnlyFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = runImport(t, []string{"--addr", to.Addr, path})
-		loaded := must(t, target, "DEL", "a").Integer() == 1
+		loaded := must(t, dest, "DEL", "a").Integer() == 1
 		if loaded != (c.want == "") || loaded != (err == nil) ||
 			err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: loaded: %v, %v", name, loaded, err)
@@ -400,7 +369,7 @@ func TestImportOfAppendOnlyFiles(t *testing.T) {
 // A cluster at its maxmemory takes each key, and evicts others for it.
 func TestImportReportsEvictedKeys(t *testing.T) {
 	to := redis.StartCluster(t)
-	target := connect(t, to.Addr)
+	dest := connect(t, to.Addr)
 	args := []string{"--addr", to.Addr, "--keep", writeFile(t, func(w *rdb.Writer) {
 		for i := range 1000 {
 			if i == 0 {
@@ -410,11 +379,11 @@ func TestImportReportsEvictedKeys(t *testing.T) {
 			w.Element(rdb.Element{A: make([]byte, 20_000)})
 		}
 	})}
-	must(t, target, "CONFIG", "SET", "maxmemory", "16mb", "maxmemory-policy", "allkeys-random")
+	must(t, dest, "CONFIG", "SET", "maxmemory", "16mb", "maxmemory-policy", "allkeys-random")
 	if err := runImport(t, args); err == nil || !strings.Contains(err.Error(), "are gone again") {
-		t.Errorf("with %d of the keys: %v", must(t, target, "DBSIZE").Integer(), err)
+		t.Errorf("with %d of the keys: %v", must(t, dest, "DBSIZE").Integer(), err)
 	}
-	must(t, target, "CONFIG", "SET", "maxmemory", "1gb")
+	must(t, dest, "CONFIG", "SET", "maxmemory", "1gb")
 	if err := runImport(t, args); err != nil {
 		t.Errorf("with room for all: %v", err)
 	}
@@ -431,18 +400,18 @@ func TestLargeHashWithTimes(t *testing.T) {
 			w.Element(rdb.Element{A: fmt.Append(nil, i), B: make([]byte, fieldBytes), Expire: expires})
 		}
 	})
-	target := connect(t, addr)
-	must(t, target, "CONFIG", "SET", "maxmemory", "7mb", "maxmemory-policy", "allkeys-random")
+	dest := connect(t, addr)
+	must(t, dest, "CONFIG", "SET", "maxmemory", "7mb", "maxmemory-policy", "allkeys-random")
 	err := open(t, file, addr).load(t.Context())
-	if n := must(t, target, "HLEN", "hash").Integer(); n != 0 || err == nil {
+	if n := must(t, dest, "HLEN", "hash").Integer(); n != 0 || err == nil {
 		t.Fatalf("the hash has %d of its %d fields: %v", n, fields, err)
 	}
-	must(t, target, "CONFIG", "SET", "maxmemory", "0")
+	must(t, dest, "CONFIG", "SET", "maxmemory", "0")
 	if err := open(t, file, addr).load(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	for i := range fields {
-		got := must(t, target, "HPEXPIRETIME", "hash", "FIELDS", "1", strconv.Itoa(i)).Array()[0]
+		got := must(t, dest, "HPEXPIRETIME", "hash", "FIELDS", "1", strconv.Itoa(i)).Array()[0]
 		if int64(got.Integer()) != expires {
 			t.Fatalf("field %d expires at %v, want %d", i, got, expires)
 		}

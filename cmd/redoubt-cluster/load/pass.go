@@ -2,100 +2,42 @@ package load
 
 import (
 	"context"
-	"errors"
 	"io"
-	"sync"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/target"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
-)
-
-const (
-	passWorkers      = 12
-	pipelineBytes    = 256 << 10
-	pipelineRequests = 256
 )
 
 // pass reads the file once, while workers send the requests that h makes.
 func (im *importer) pass(
-	ctx context.Context, doing string, h passHandler, answered answered,
+	ctx context.Context, doing string, h passHandler, answered target.Answered,
 ) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	p := &pipelines{ctx: ctx, fail: cancel, full: make(chan []*request)}
-	h.start(p)
-	var workers sync.WaitGroup
-	for range passWorkers {
-		workers.Go(func() {
-			s := newSender(im.target)
-			defer s.close()
-			for pipeline := range p.full {
-				if err := s.send(ctx, pipeline, answered); err != nil {
-					cancel(err)
-				}
-			}
-		})
-	}
 	defer im.progress.End()
-	file := &shown{io.NewSectionReader(im.file, 0, im.file.Size()), im.job, doing, im.before}
-	err := rdb.NewReader(file).ReadRaw(h, h.payloadBytes())
-	sent := p.flush()
-	close(p.full)
-	workers.Wait()
-	h.end()
-	if cause := context.Cause(ctx); cause != nil {
-		return cause
-	}
-	return errors.Join(err, sent)
+	p := im.target.NewPipelines(ctx, answered)
+	h.start(ctx, p)
+	return p.Wait(im.reader(doing).ReadRaw(h, h.payloadBytes()))
 }
 
-// passHandler turns the contents of the file into requests.
+// reader returns a reader of the file that shows its progress.
+func (im *importer) reader(doing string) *rdb.Reader {
+	file := io.NewSectionReader(im.file, 0, im.file.Size())
+	return rdb.NewReader(&shown{file, im.job, doing, im.before})
+}
+
+// passHandler turns the contents of the file into questions to the cluster.
 type passHandler interface {
 	rdb.RawHandler
 	payloadBytes() int // the longest payload that it has a use for: each costs a copy and a checksum
-	start(*pipelines)
-	end() // waits for the handler's own goroutines
+	start(context.Context, *target.Pipelines)
 }
 
-// asking is the part of a passHandler that is the same for all that only ask the cluster.
-type asking struct{ pipelines *pipelines }
-
-func (a *asking) start(p *pipelines) { a.pipelines = p }
-func (*asking) end()                 {}
-
-// pipelines gathers requests for the workers.
-type pipelines struct {
-	ctx   context.Context
-	fail  context.CancelCauseFunc // aborts the pass
-	full  chan []*request
-	next  []*request
-	bytes int
+// asking is the part of a passHandler that is the same for all.
+type asking struct {
+	ctx       context.Context
+	pipelines *target.Pipelines
 }
 
-// add puts requests into one pipeline, so one goroutine gets all their answers.
-func (p *pipelines) add(requests ...*request) error {
-	p.next = append(p.next, requests...)
-	for _, r := range requests {
-		p.bytes += len(r.text) + r.answerBytes
-	}
-	if len(p.next) < pipelineRequests && p.bytes < pipelineBytes {
-		return nil
-	}
-	return p.flush()
-}
-
-func (p *pipelines) flush() error {
-	if len(p.next) == 0 {
-		return nil
-	}
-	pipeline := p.next
-	p.next, p.bytes = nil, 0
-	select {
-	case p.full <- pipeline:
-		return nil
-	case <-p.ctx.Done():
-		return context.Cause(p.ctx)
-	}
-}
+func (a *asking) start(ctx context.Context, p *target.Pipelines) { a.ctx, a.pipelines = ctx, p }
 
 // shown shows how much of a job's files was read.
 type shown struct {

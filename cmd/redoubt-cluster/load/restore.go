@@ -12,6 +12,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/manifest"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/target"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -158,7 +159,7 @@ func (r *restore) check(ctx context.Context) error {
 		return err
 	}
 	if r.only == nil && r.backup.Databases > 1 { // the first pass would name the first that is missing
-		if err := r.target.hasDatabase(ctx, r.backup.Databases-1); err != nil {
+		if err := r.target.HasDatabase(ctx, r.backup.Databases-1); err != nil {
 			return err
 		}
 	}
@@ -193,7 +194,7 @@ func (r *restore) checkShared(ctx context.Context) (err error) {
 			users = r.backup.Users
 		}
 	}
-	if r.users, err = r.planUsers(ctx, users); isRefused(err) {
+	if r.users, err = r.planUsers(ctx, users); target.IsRefused(err) {
 		return fmt.Errorf("%w: --no-users leaves the users out", err)
 	} else if err != nil {
 		return err
@@ -208,7 +209,7 @@ func (r *restore) checkShared(ctx context.Context) (err error) {
 	if len(r.functions) > 0 {
 		commands = append(commands, "FUNCTION RESTORE payload", "FUNCTION LOAD code")
 	}
-	return r.target.checkRights(ctx, commands...)
+	return r.target.CheckRights(ctx, commands...)
 }
 
 // loadKeys runs the second and the third pass.
@@ -219,7 +220,7 @@ func (r *restore) loadKeys(ctx context.Context) (*comparison, error) {
 		if err := im.load(ctx); err != nil {
 			return nil, err
 		}
-		loaded, expired = loaded+im.loaded.Load(), expired+im.expired.Load()
+		loaded, expired = loaded+im.counts.Loaded.Load(), expired+im.counts.Expired.Load()
 	}
 	fmt.Printf("Loaded %s in %v%s\n", show.Number(loaded, "key"),
 		time.Since(began).Round(10*time.Millisecond), counts(
@@ -236,7 +237,7 @@ func (r *restore) loadKeys(ctx context.Context) (*comparison, error) {
 
 func (r *restore) keptKeys() (n int64) {
 	for _, im := range r.files {
-		n += im.kept.Load()
+		n += im.counts.Kept.Load()
 	}
 	return n
 }

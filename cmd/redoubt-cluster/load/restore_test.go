@@ -20,6 +20,7 @@ import (
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/backup"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/manifest"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/target"
 	"github.com/redoubtdb/redoubt/jepsen/formats"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/resp/client"
@@ -220,7 +221,7 @@ func badBackups(t *testing.T, to *proc.Cluster, good string) {
 func TestRestoreThroughAFailover(t *testing.T) {
 	from := loneNode(t, program(t))
 	fill(t, from)
-	do(t, from, 0, "SETRANGE", "{a}large", strconv.Itoa(oneCommandBytes), "end")
+	do(t, from, 0, "SETRANGE", "{a}large", strconv.Itoa(target.DefaultLimits.Value), "end")
 	want := contents(t, from)
 	to := cluster(t, 3, 1, "--cluster-node-timeout", "2000")
 	var dir string
@@ -395,7 +396,7 @@ func restoreWhile(
 	ctx context.Context, t *testing.T, to *proc.Cluster, dir string, f func(),
 ) (string, error) {
 	last := slices.IndexFunc([]int{0, 1, 2}, func(i int) bool {
-		return to.Call(i, "EXISTS", tagOf(slotmap.SlotCount-1)).Err == nil
+		return to.Call(i, "EXISTS", target.TagOf(slotmap.SlotCount-1)).Err == nil
 	})
 	check(t, to.Call(last, "CLIENT", "PAUSE", "60000", "WRITE").Err)
 	return during(ctx, t, func() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/target"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -44,9 +45,9 @@ func leastMemory(v rdb.Value) int64 {
 // over a master that does not tell, and a standalone port, which does not tell who has which slots.
 func (j *job) checkRoom(ctx context.Context, found *findings) error {
 	needs := map[string]int64{}
-	for slot := range slotmap.SlotsOf(allSlots) {
+	for slot := range slotmap.SlotsOf(target.AllSlots) {
 		if found.memory[slot] > 0 {
-			needs[j.target.owner(slot)] += found.memory[slot]
+			needs[j.target.Owner(slot)] += found.memory[slot]
 		}
 	}
 	for addr, need := range needs {
@@ -71,9 +72,9 @@ func (j *job) checkRoom(ctx context.Context, found *findings) error {
 }
 
 // mayEvict reports whether any node has a limit of memory and evicts keys, or does not tell.
-func (t *target) mayEvict(ctx context.Context) bool {
-	for _, addr := range t.nodes() {
-		reply, err := t.access.Call(ctx, addr, "INFO", "memory")
+func (j *job) mayEvict(ctx context.Context) bool {
+	for _, addr := range j.target.Nodes() {
+		reply, err := j.access.Call(ctx, addr, "INFO", "memory")
 		if info := reply.String(); err != nil || access.InfoField(info, "maxmemory") != "0" &&
 			access.InfoField(info, "maxmemory_policy") != "noeviction" {
 			return true

@@ -37,7 +37,7 @@ func (j *job) planUsers(ctx context.Context, users []*slotmap.User) (*userPlan, 
 	if len(users) == 0 {
 		return &userPlan{}, nil
 	}
-	reply, err := j.target.ask(ctx, "ACL", "LIST")
+	reply, err := j.target.Ask(ctx, "ACL", "LIST")
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ const noRights = "resetpass resetkeys resetchannels clearselectors nocommands "
 func (j *job) loadUsers(ctx context.Context, p *userPlan) error {
 	for _, u := range p.load {
 		words := append([]string{"ACL", "SETUSER", u.Name}, strings.Split(noRights+u.Rules, " ")...)
-		if _, err := j.target.ask(ctx, words...); err != nil {
+		if _, err := j.target.Ask(ctx, words...); err != nil {
 			return fmt.Errorf("the keys were loaded, but not the user %q: %w", u.Name, err)
 		}
 	}

@@ -1,10 +1,11 @@
-package load
+package target
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"hash/crc64"
+	"io"
 	"math"
 	"slices"
 	"strconv"
@@ -41,21 +42,25 @@ var errAgain = errors.New("a part of the value was not taken")
 
 var errEvicted = fmt.Errorf("%w: it was evicted or deleted meanwhile", errAgain)
 
-func (l *loadPass) loadLarge(ctx context.Context, s *sender, v rdb.Value) error {
+func (l *loader) loadLarge(ctx context.Context, s *Sender, large largeValue) error {
+	defer large.release()
+	v := large.Value
 	if v.Payload != nil {
-		return s.send(ctx, []*request{l.restore(v)}, l.restored)
+		return s.Send(ctx, []*Request{l.restore(v)}, l.restored)
 	}
-	if l.keep {
+	if l.Existing == Keep {
 		there, err := isThere(ctx, s, v)
 		if err != nil {
 			return err
 		}
 		if there {
-			l.kept.Add(1)
+			l.Counts.Kept.Add(1)
 			return nil
 		}
 	}
-	b := &builder{loadPass: l, sender: s, ctx: ctx, value: v, names: partsNames(v.Name)}
+	b := &builder{
+		loader: l, sender: s, ctx: ctx, value: v, file: large.file, names: PartsNames(v.Name),
+	}
 	err := errAgain
 	for attempt := 0; attempt < largeAttempts && errors.Is(err, errAgain); attempt++ {
 		b.name = b.names[attempt]
@@ -70,16 +75,16 @@ func (l *loadPass) loadLarge(ctx context.Context, s *sender, v rdb.Value) error 
 }
 
 // isThere reports whether the cluster has a key, so that its parts need not be sent in vain.
-func isThere(ctx context.Context, s *sender, v rdb.Value) (there bool, err error) {
-	note := func(_ *request, exists bool) { there = exists }
-	err = s.send(ctx, []*request{existsRequest(v)}, onExists(note))
+func isThere(ctx context.Context, s *Sender, v rdb.Value) (there bool, err error) {
+	note := func(_ *Request, exists bool) { there = exists }
+	err = s.Send(ctx, []*Request{Exists(v)}, OnExists(note))
 	return there, err
 }
 
-// partsNames returns the name of the temporary key for each attempt. Their hash tag puts them in
+// PartsNames returns the name of the temporary key for each attempt. Their hash tag puts them in
 // the same slot as key.
-func partsNames(key []byte) (names [largeAttempts][]byte) {
-	sum, tag := crc64.Checksum(key, crc64.MakeTable(crc64.ECMA)), tagOf(slotmap.KeySlot(key))
+func PartsNames(key []byte) (names [largeAttempts][]byte) {
+	sum, tag := crc64.Checksum(key, crc64.MakeTable(crc64.ECMA)), TagOf(slotmap.KeySlot(key))
 	for attempt := range names {
 		names[attempt] = fmt.Appendf(nil, "redoubt-import:%016x:%d:{%s}", sum, attempt, tag)
 	}
@@ -88,16 +93,17 @@ func partsNames(key []byte) (names [largeAttempts][]byte) {
 
 // builder adds the parts of one value.
 type builder struct {
-	*loadPass
+	*loader
 	ctx    context.Context
-	sender *sender
+	sender *Sender
 	value  rdb.Value
+	file   io.ReaderAt           // has the value
 	names  [largeAttempts][]byte // of the temporary key
 	name   []byte                // in this attempt
 
 	words   []any // of the next command
 	bytes   int
-	parts   []*request // not sent yet
+	parts   []*Request // not sent yet
 	waiting int        // their bytes
 	length  int        // of the value so far
 	timed   int        // how many of its fields expire
@@ -113,9 +119,9 @@ func (b *builder) build() error {
 	for _, name := range b.names {
 		del = append(del, name)
 	}
-	remove := newRequest(b.value.DB, b.name, del...)
-	// Unlike round, send waits for a master.
-	if err := b.sender.send(b.ctx, []*request{remove}, succeeded); err != nil {
+	remove := NewRequest(b.value.DB, b.name, del...)
+	// Unlike Round, Send waits for a master.
+	if err := b.sender.Send(b.ctx, []*Request{remove}, Succeeded); err != nil {
 		return err
 	}
 	if err := b.addElements(); err != nil {
@@ -159,7 +165,7 @@ func (b *builder) checkLength() error {
 
 func (b *builder) rename() error {
 	command := "RENAMENX"
-	if b.replace {
+	if b.Existing == Replace {
 		command = "RENAME"
 	}
 	again := b.renamed
@@ -169,22 +175,22 @@ func (b *builder) rename() error {
 		if !b.mayHaveExpired() {
 			return errEvicted
 		}
-		b.expired.Add(1)
+		b.Counts.Expired.Add(1)
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if b.replace || answer.Integer() == 1 {
-		b.loaded.Add(1)
+	if b.Existing == Replace || answer.Integer() == 1 {
+		b.Counts.Loaded.Add(1)
 		return nil
 	}
 	b.clear()
 	switch {
-	case b.keep:
-		b.kept.Add(1)
-	case again: // the rename of an earlier attempt succeeded
-		b.loaded.Add(1)
+	case b.Existing == Keep:
+		b.Counts.Kept.Add(1)
+	case again: // the rename of an earlier attempt Succeeded
+		b.Counts.Loaded.Add(1)
 	default:
 		return errors.New("it has been made by somebody else meanwhile")
 	}
@@ -201,22 +207,23 @@ func (b *builder) mayHaveExpired() bool {
 // clear tries to delete the temporary key, even if the import was interrupted.
 func (b *builder) clear() {
 	b.parts = nil
-	remove := newRequest(b.value.DB, b.name, "DEL", b.name)
-	_, _, _ = b.sender.round(context.WithoutCancel(b.ctx), []*request{remove}, succeeded)
+	remove := NewRequest(b.value.DB, b.name, "DEL", b.name)
+	_, _, _ = b.sender.Round(context.WithoutCancel(b.ctx), []*Request{remove}, Succeeded)
 }
 
 // enqueue queues a command, and sends the queue when it is full.
 func (b *builder) enqueue(words ...any) error {
-	r := newRequest(b.value.DB, b.name, words...)
+	r := NewRequest(b.value.DB, b.name, words...)
 	b.parts = append(b.parts, r)
-	if b.waiting += len(r.text); len(b.parts) < sentParts && b.waiting < sentBytes {
+	if b.waiting += len(r.Text); len(b.parts) < sentParts && b.waiting < sentBytes {
 		return nil
 	}
 	_, err := b.send()
 	return err
 }
 
-func succeeded(_ *request, answer resp.Value) error {
+// Succeeded is the Answered that takes all answers but errors.
+func Succeeded(_ *Request, answer resp.Value) error {
 	if answer.Type() == resp.Error {
 		return errors.New(answer.String())
 	}
@@ -225,7 +232,7 @@ func succeeded(_ *request, answer resp.Value) error {
 
 // do sends the queued commands and then this one, and returns its answer.
 func (b *builder) do(words ...any) (answer resp.Value, err error) {
-	b.parts = append(b.parts, newRequest(b.value.DB, b.name, words...))
+	b.parts = append(b.parts, NewRequest(b.value.DB, b.name, words...))
 	return b.send()
 }
 
@@ -233,9 +240,9 @@ func (b *builder) do(words ...any) (answer resp.Value, err error) {
 func (b *builder) send() (answer resp.Value, err error) {
 	parts := b.parts
 	b.parts, b.waiting = nil, 0
-	left, cause, err := b.sender.round(b.ctx, parts, func(r *request, v resp.Value) error {
+	left, cause, err := b.sender.Round(b.ctx, parts, func(r *Request, v resp.Value) error {
 		answer = v
-		return succeeded(r, v)
+		return Succeeded(r, v)
 	})
 	if len(left) > 0 {
 		err = fmt.Errorf("%w: %w", errAgain, cause)

@@ -1,4 +1,4 @@
-package load
+package target
 
 import (
 	"cmp"
@@ -23,29 +23,29 @@ var keyCommands = []string{
 	"RENAME KEY KEY", "RENAMENX KEY KEY",
 }
 
-// checkRights returns an error unless the user may run keyCommands on any key, and the other
+// CheckRights returns an error unless the user may run keyCommands on any key, and the other
 // commands. It queues them in a transaction that it never runs: unlike ACL DRYRUN, that needs no
 // administrator's rights.
-func (t *target) checkRights(ctx context.Context, others ...string) error {
+func (t *Cluster) CheckRights(ctx context.Context, others ...string) error {
 	key := "redoubt-import:" + rand.Text()
-	_, err := t.talk(ctx, func(c *client.Conn) client.Reply {
+	_, err := t.Talk(ctx, func(c *client.Conn) client.Reply {
 		if reply := c.Do("MULTI"); reply.Err != nil { // the others would run
 			return reply
 		}
 		for _, line := range slices.Concat(keyCommands, others) {
 			reply := c.Do(strings.Fields(strings.ReplaceAll(line, "KEY", key))...)
-			if client.Broken(reply) || isRefused(reply.Err) { // rights are checked before MOVED
+			if client.Broken(reply) || IsRefused(reply.Err) { // rights are checked before MOVED
 				return reply
 			}
 		}
 		return client.Reply{} // the transaction ends with the connection
 	})
-	if isRefused(err) {
+	if IsRefused(err) {
 		return fmt.Errorf("the user %q lacks rights for a restore, which may write to any key: %w",
 			cmp.Or(t.access.User, slotmap.DefaultUser), err)
 	}
 	return err
 }
 
-// isRefused reports whether err has a node's answer to a user who lacks a right.
-func isRefused(err error) bool { return err != nil && strings.Contains(err.Error(), "NOPERM ") }
+// IsRefused reports whether err has a node's answer to a user who lacks a right.
+func IsRefused(err error) bool { return err != nil && strings.Contains(err.Error(), "NOPERM ") }

@@ -1,4 +1,4 @@
-package load
+package target
 
 import (
 	"context"
@@ -21,42 +21,44 @@ const (
 	retryPause   = 100 * time.Millisecond
 )
 
-// request is a command about one key.
-type request struct {
-	db     int
-	slot   uint16
-	key    string
-	text   []byte // as it is sent
-	unsure bool   // it was sent before, and may have run
+// Request is a command about one slot.
+type Request struct {
+	DB     int
+	Slot   uint16
+	Key    string
+	Text   []byte // as it is sent
+	Unsure bool   // it was sent before, and may have run
 
-	want        *wanted // in the third pass: the key as the file has it
-	answerBytes int     // the size of its answer, if that is known and may be large
+	Note        any // for the handler of its answer
+	AnswerBytes int // the size of its answer, if that is known and may be large
 }
 
-// newRequest makes a request. Words are strings, bytes and integers.
-func newRequest(db int, key []byte, words ...any) *request {
-	return &request{
-		db: db, slot: slotmap.KeySlot(key), key: string(key),
-		text: client.AppendCommand(nil, words...),
+// NewRequest makes a request. Words are strings, bytes and integers.
+func NewRequest(db int, key []byte, words ...any) *Request {
+	return &Request{
+		DB: db, Slot: slotmap.KeySlot(key), Key: string(key),
+		Text: client.AppendCommand(nil, words...),
 	}
 }
 
-// answered handles the final answer to a request. An error ends the pass.
-type answered func(*request, resp.Value) error
+// Answered handles the final answer to a request. An error ends the pass.
+type Answered func(*Request, resp.Value) error
 
-// sender sends requests of one goroutine.
-type sender struct {
-	target   *target
-	patience time.Duration    // how long it tries without any progress
+// Sender sends requests of one goroutine.
+type Sender struct {
+	cluster  *Cluster
+	Patience time.Duration    // how long it tries without any progress
 	links    map[string]*link // by address
 	out      []byte           // what is being sent; kept for its memory
 }
 
-func newSender(t *target) *sender {
-	return &sender{target: t, patience: retryTimeout, links: map[string]*link{}}
+// NewSender returns a Sender, which the caller closes.
+func (t *Cluster) NewSender() *Sender {
+	return &Sender{cluster: t, Patience: retryTimeout, links: map[string]*link{}}
 }
 
-func (s *sender) close() {
+// Close closes its connections.
+func (s *Sender) Close() {
 	for addr := range s.links {
 		s.drop(addr)
 	}
@@ -71,36 +73,37 @@ type link struct {
 
 // checkDatabases verifies that the node has the requests' databases. If a SELECT failed inside the
 // pipeline, the requests after it would run in the wrong database.
-func (l *link) checkDatabases(requests []*request) error {
+func (l *link) checkDatabases(requests []*Request) error {
 	for _, r := range requests {
-		if r.db <= l.highest {
+		if r.DB <= l.highest {
 			continue
 		}
-		if _, err := l.Ask("SELECT", strconv.Itoa(r.db)); err != nil {
-			return fmt.Errorf("database %d: %w", r.db, err)
+		if _, err := l.Ask("SELECT", strconv.Itoa(r.DB)); err != nil {
+			return fmt.Errorf("database %d: %w", r.DB, err)
 		}
-		l.db, l.highest = r.db, r.db
+		l.db, l.highest = r.DB, r.DB
 	}
 	return nil
 }
 
-// send sends requests, each to the master of its slot, until all have an answer that is final.
-func (s *sender) send(ctx context.Context, requests []*request, answered answered) error {
+// Send sends requests, each to the master of its slot, until all have an answer that is final.
+// A request that is sent again may run after those that followed it.
+func (s *Sender) Send(ctx context.Context, requests []*Request, answered Answered) error {
 	last := time.Now()
 	for {
 		if ctx.Err() != nil { // the pass has ended: send nothing more
 			return context.Cause(ctx)
 		}
-		left, cause, err := s.round(ctx, requests, answered)
+		left, cause, err := s.Round(ctx, requests, answered)
 		if err != nil || len(left) == 0 {
 			return err
 		}
 		if len(left) < len(requests) {
 			last = time.Now()
 		}
-		if time.Since(last) > s.patience {
+		if time.Since(last) > s.Patience {
 			return fmt.Errorf("no success in slot %d for %v: %w (redoubt-cluster status tells why)",
-				left[0].slot, s.patience, cause)
+				left[0].Slot, s.Patience, cause)
 		}
 		requests = left
 		select {
@@ -108,18 +111,18 @@ func (s *sender) send(ctx context.Context, requests []*request, answered answere
 			return context.Cause(ctx)
 		case <-time.After(retryPause):
 		}
-		_ = s.target.refresh(ctx) // if no node answers, the next round fails too
+		_ = s.cluster.Refresh(ctx) // if no node answers, the next round fails too
 	}
 }
 
-// round sends all requests once. It returns those that have to be sent again, and a reason; or an
+// Round sends all requests once. It returns those that have to be sent again, and a reason; or an
 // error that ends the pass.
-func (s *sender) round(ctx context.Context, requests []*request, answered answered) (
-	again []*request, cause, err error,
+func (s *Sender) Round(ctx context.Context, requests []*Request, answered Answered) (
+	again []*Request, cause, err error,
 ) {
-	parts := map[string][]*request{}
+	parts := map[string][]*Request{}
 	for _, r := range requests {
-		owner := s.target.owner(r.slot)
+		owner := s.cluster.Owner(r.Slot)
 		parts[owner] = append(parts[owner], r)
 	}
 	for addr, part := range parts {
@@ -134,17 +137,17 @@ func (s *sender) round(ctx context.Context, requests []*request, answered answer
 			if received != nil {
 				s.drop(addr)
 				for _, lost := range part[i:] {
-					lost.unsure = true
+					lost.Unsure = true
 				}
 				again, cause = append(again, part[i:]...), received
 				break
 			}
-			repeat, unsure := judge(answer)
-			r.unsure = r.unsure || unsure
+			repeat, unsure := Judge(answer)
+			r.Unsure = r.Unsure || unsure
 			if repeat {
 				again, cause = append(again, r), errors.New(answer.String())
 			} else if err = answered(r, answer); err != nil {
-				s.close() // the connections still have unread answers
+				s.Close() // the connections still have unread answers
 				return nil, nil, err
 			}
 		}
@@ -152,8 +155,8 @@ func (s *sender) round(ctx context.Context, requests []*request, answered answer
 	return again, cause, nil
 }
 
-// judge reports whether a request has to be sent again, and whether it may have run all the same.
-func judge(answer resp.Value) (again, unsure bool) {
+// Judge reports whether a request has to be sent again, and whether it may have run all the same.
+func Judge(answer resp.Value) (again, unsure bool) {
 	if answer.Type() != resp.Error {
 		return false, false
 	}
@@ -169,13 +172,13 @@ func judge(answer resp.Value) (again, unsure bool) {
 
 // write sends requests to one node. If it fails after some may have been sent, it marks all of them
 // unsure.
-func (s *sender) write(ctx context.Context, addr string, requests []*request) error {
+func (s *Sender) write(ctx context.Context, addr string, requests []*Request) error {
 	if addr == "" {
 		return errors.New("a slot has no master")
 	}
 	l := s.links[addr]
 	if l == nil {
-		c, err := s.target.access.Dial(ctx, addr)
+		c, err := s.cluster.access.Dial(ctx, addr)
 		if err != nil {
 			return err
 		}
@@ -189,16 +192,16 @@ func (s *sender) write(ctx context.Context, addr string, requests []*request) er
 	s.out = s.out[:0]
 	db := l.db
 	for _, r := range requests {
-		if r.db != db {
-			db = r.db
+		if r.DB != db {
+			db = r.DB
 			s.out = client.AppendCommand(s.out, "SELECT", strconv.Itoa(db))
 		}
-		s.out = append(s.out, r.text...)
+		s.out = append(s.out, r.Text...)
 	}
-	if err := l.Send(s.out, s.patience).Err; err != nil {
+	if err := l.Send(s.out, s.Patience).Err; err != nil {
 		s.drop(addr)
 		for _, r := range requests {
-			r.unsure = true
+			r.Unsure = true
 		}
 		return err
 	}
@@ -206,12 +209,12 @@ func (s *sender) write(ctx context.Context, addr string, requests []*request) er
 }
 
 // read reads the answer to a request, and to the SELECT before it, if there was one.
-func (s *sender) read(addr string, r *request) (resp.Value, error) {
+func (s *Sender) read(addr string, r *Request) (resp.Value, error) {
 	l := s.links[addr]
-	if r.db != l.db {
-		l.db = r.db
+	if r.DB != l.db {
+		l.db = r.DB
 		if err := l.Receive().Err; err != nil {
-			return resp.Value{}, fmt.Errorf("SELECT %d: %w", r.db, err)
+			return resp.Value{}, fmt.Errorf("SELECT %d: %w", r.DB, err)
 		}
 	}
 	reply := l.Receive()
@@ -221,7 +224,7 @@ func (s *sender) read(addr string, r *request) (resp.Value, error) {
 	return reply.Value, nil
 }
 
-func (s *sender) drop(addr string) {
+func (s *Sender) drop(addr string) {
 	s.links[addr].Close()
 	delete(s.links, addr)
 }

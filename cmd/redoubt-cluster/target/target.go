@@ -1,4 +1,12 @@
-package load
+// Package target writes into a running cluster or a standalone server, Redoubt or Redis, as a
+// client. It knows who has which slots (target.go), sends requests to their masters through
+// failovers (send.go) with several workers (pipelines.go), and loads the keys of an RDB stream
+// (load.go).
+//
+// A key is sent with RESTORE, whose argument is the value as it is encoded in the file. Values that
+// are too large for one command are built from parts under another name, and then renamed
+// (large.go). So a key is there whole, or not at all, whatever ends the load.
+package target
 
 import (
 	"cmp"
@@ -19,9 +27,11 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// target is the cluster that keys are loaded into.
-type target struct {
+// Cluster is where keys are loaded into. It is safe for concurrent use.
+type Cluster struct {
 	access *access.Access
+
+	ConnectedMs int64 // the cluster's time at Connect; 0 if it does not tell
 
 	mu     sync.Mutex // guards what is below
 	seeds  []string   // nodes to ask
@@ -29,8 +39,23 @@ type target struct {
 	read   time.Time // when owners was last refreshed
 }
 
-// refresh reads the owners of the slots anew, unless another worker has done so just now.
-func (t *target) refresh(ctx context.Context) error {
+// Connect asks the cluster who has which slots, and what time it is.
+func Connect(ctx context.Context, a *access.Access) (*Cluster, error) {
+	t := &Cluster{access: a, seeds: a.Addrs}
+	err := t.Refresh(ctx)
+	if access.IsSilent(err) {
+		return nil, fmt.Errorf("%w: name a node of the cluster with --addr HOST:PORT", err)
+	} else if err != nil {
+		return nil, err
+	}
+	if now, _ := a.Call(ctx, t.Nodes()[0], "TIME"); len(now.Array()) == 2 {
+		t.ConnectedMs = int64(now.Array()[0].Integer())*1000 + int64(now.Array()[1].Integer())/1000
+	}
+	return t, nil
+}
+
+// Refresh reads the owners of the slots anew, unless another worker has done so just now.
+func (t *Cluster) Refresh(ctx context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if time.Since(t.read) < retryPause {
@@ -56,21 +81,22 @@ func (t *target) refresh(ctx context.Context) error {
 	return failed
 }
 
-// nodes returns the addresses of all known nodes.
-func (t *target) nodes() []string {
+// Nodes returns the addresses of all known nodes.
+func (t *Cluster) Nodes() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.seeds
 }
 
-func (t *target) owner(slot uint16) string {
+// Owner returns the address of a slot's master, or "".
+func (t *Cluster) Owner(slot uint16) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.owners[slot]
 }
 
 // slots asks a node who has which slots, and which nodes there are.
-func (t *target) slots(ctx context.Context, addr string) (
+func (t *Cluster) slots(ctx context.Context, addr string) (
 	owners [slotmap.SlotCount]string, all []string, err error,
 ) {
 	c, err := t.access.Dial(ctx, addr)
@@ -117,37 +143,37 @@ func (t *target) slots(ctx context.Context, addr string) (
 	return owners, all, nil
 }
 
-// masters returns the owners of slots, each with the first of those slots that it has. Slots that
+// Masters returns the owners of slots, each with the first of those slots that it has. Slots that
 // nobody has are those of "".
-func (t *target) masters(slots []slotmap.Range) map[string]uint16 {
+func (t *Cluster) Masters(slots []slotmap.Range) map[string]uint16 {
 	all := map[string]uint16{}
 	for slot := range slotmap.SlotsOf(slots) {
-		if _, known := all[t.owner(slot)]; !known {
-			all[t.owner(slot)] = slot
+		if _, known := all[t.Owner(slot)]; !known {
+			all[t.Owner(slot)] = slot
 		}
 	}
 	return all
 }
 
-// allSlots is the whole slot space.
-var allSlots = []slotmap.Range{{End: slotmap.SlotCount - 1}}
+// AllSlots is the whole slot space.
+var AllSlots = []slotmap.Range{{End: slotmap.SlotCount - 1}}
 
-// serves returns an error unless each of the slots has a master that answers a read.
-func (t *target) serves(ctx context.Context, slots []slotmap.Range) error {
-	var reads []*request
-	for addr, slot := range t.masters(slots) {
+// Serves returns an error unless each of the slots has a master that answers a read.
+func (t *Cluster) Serves(ctx context.Context, slots []slotmap.Range) error {
+	var reads []*Request
+	for addr, slot := range t.Masters(slots) {
 		if addr == "" {
 			return fmt.Errorf("there are slots that no master has, such as %d: form the cluster first "+
 				"with redoubt-cluster create, or send a single node CLUSTER ADDSLOTSRANGE 0 16383", slot)
 		}
-		key := []byte(tagOf(slot))
-		reads = append(reads, newRequest(0, key, "EXISTS", key))
+		key := []byte(TagOf(slot))
+		reads = append(reads, NewRequest(0, key, "EXISTS", key))
 	}
-	s := newSender(t)
-	defer s.close()
-	s.patience = electionWait
+	s := t.NewSender()
+	defer s.Close()
+	s.Patience = electionWait
 	// An error that ends here, such as NOPERM, is an answer.
-	if err := s.send(ctx, reads, func(*request, resp.Value) error { return nil }); err != nil {
+	if err := s.Send(ctx, reads, func(*Request, resp.Value) error { return nil }); err != nil {
 		return fmt.Errorf("the cluster does not serve all slots: %w", err)
 	}
 	return nil
@@ -156,8 +182,8 @@ func (t *target) serves(ctx context.Context, slots []slotmap.Range) error {
 // electionWait is how long the check of a cluster waits for a group without a master.
 const electionWait = 10 * time.Second
 
-// tagOf returns a short text whose slot is the given one.
-func tagOf(slot uint16) string {
+// TagOf returns a short text whose slot is the given one.
+func TagOf(slot uint16) string {
 	tag := 0
 	for slotmap.KeySlot([]byte(strconv.Itoa(tag))) != slot {
 		tag++
@@ -165,9 +191,9 @@ func tagOf(slot uint16) string {
 	return strconv.Itoa(tag)
 }
 
-// isEmpty reports whether each master says that it has no key.
-func (t *target) isEmpty(ctx context.Context) bool {
-	for addr := range t.masters(allSlots) {
+// IsEmpty reports whether each master says that it has no key.
+func (t *Cluster) IsEmpty(ctx context.Context) bool {
+	for addr := range t.Masters(AllSlots) {
 		if addr == "" {
 			continue
 		}
@@ -180,8 +206,8 @@ func (t *target) isEmpty(ctx context.Context) bool {
 }
 
 // dial connects to the first node that answers.
-func (t *target) dial(ctx context.Context) (c *client.Conn, err error) {
-	for _, addr := range t.nodes() {
+func (t *Cluster) dial(ctx context.Context) (c *client.Conn, err error) {
+	for _, addr := range t.Nodes() {
 		if c, err = t.access.Dial(ctx, addr); err == nil || access.IsMistake(err) {
 			break
 		}
@@ -189,9 +215,9 @@ func (t *target) dial(ctx context.Context) (c *client.Conn, err error) {
 	return c, err
 }
 
-// talk calls f with a connection to the first node that answers, and returns its reply. It tries
+// Talk calls f with a connection to the first node that answers, and returns its reply. It tries
 // again through a failover, so f must send only what may run twice.
-func (t *target) talk(ctx context.Context, f func(*client.Conn) client.Reply) (resp.Value, error) {
+func (t *Cluster) Talk(ctx context.Context, f func(*client.Conn) client.Reply) (resp.Value, error) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
 	var reply client.Reply
@@ -203,7 +229,7 @@ func (t *target) talk(ctx context.Context, f func(*client.Conn) client.Reply) (r
 		defer c.Close()
 		defer context.AfterFunc(ctx, c.Close)()
 		reply = f(c)
-		if again, _ := judge(reply.Value); again || client.Broken(reply) {
+		if again, _ := Judge(reply.Value); again || client.Broken(reply) {
 			return reply.Err
 		}
 		return nil
@@ -211,19 +237,19 @@ func (t *target) talk(ctx context.Context, f func(*client.Conn) client.Reply) (r
 	return reply.Value, cmp.Or(err, reply.Err)
 }
 
-// ask is talk for one command without keys. Its error begins with the command's first two words.
-func (t *target) ask(ctx context.Context, words ...string) (resp.Value, error) {
-	reply, err := t.talk(ctx, func(c *client.Conn) client.Reply { return c.Do(words...) })
+// Ask is Talk for one command without keys. Its error begins with the command's first two words.
+func (t *Cluster) Ask(ctx context.Context, words ...string) (resp.Value, error) {
+	reply, err := t.Talk(ctx, func(c *client.Conn) client.Reply { return c.Do(words...) })
 	if err != nil {
 		err = fmt.Errorf("%s %s: %w", words[0], words[1], err)
 	}
 	return reply, err
 }
 
-// hasDatabase returns an error if a node refuses SELECT db. Each node has its own number of
+// HasDatabase returns an error if a node refuses SELECT db. Each node has its own number of
 // databases, and each replica may become a master.
-func (t *target) hasDatabase(ctx context.Context, db int) error {
-	for _, addr := range t.nodes() {
+func (t *Cluster) HasDatabase(ctx context.Context, db int) error {
+	for _, addr := range t.Nodes() {
 		c, err := t.access.Dial(ctx, addr)
 		if err != nil {
 			continue // a sender checks again if this node becomes a master
