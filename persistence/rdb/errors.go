@@ -14,8 +14,8 @@ var (
 	// ErrChecksum is returned when the file's checksum is not that of its bytes.
 	ErrChecksum = errors.New("checksum does not match")
 	// ErrAppendOnly is returned by ReadRaw when the keys are only the beginning of the data.
-	ErrAppendOnly = errors.New("it is the beginning of an append-only file, whose later writes " +
-		"cannot be loaded: start redis-server on it, and take a file with redis-cli --rdb")
+	ErrAppendOnly = errors.New("it is the beginning of an append-only file, and lacks the later " +
+		"writes: load the directory that has its manifest")
 	// ErrUnsupported is returned for what is valid in Redis and not read here.
 	ErrUnsupported = errors.New("not supported")
 )

@@ -45,6 +45,16 @@ func (w *Writer) Header(version int) {
 	w.bytes(fmt.Appendf(nil, "%s%0*d", magic, headerBytes-len(magic), version))
 }
 
+// SetVersion changes the version of a finished file of some size, for a writer that learns only at
+// the end that it has a TimedHash. The file has no checksum afterwards.
+func SetVersion(file io.WriterAt, size int64, version int) error {
+	w := NewWriter(io.NewOffsetWriter(file, 0))
+	w.Header(version)
+	w.flush()
+	_, err := file.WriteAt(make([]byte, checksumBytes), size-checksumBytes)
+	return cmp.Or(w.err, err)
+}
+
 // Aux writes an auxiliary field.
 func (w *Writer) Aux(name string, value []byte) {
 	w.op(opAux)

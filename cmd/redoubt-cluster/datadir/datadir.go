@@ -119,8 +119,7 @@ func openAll(paths []string) (dirs []*persistence.Stopped, err error) {
 		}
 		if len(found) == 0 {
 			return dirs, fmt.Errorf("%s has no data directory of a Redoubt node, "+
-				"such as nodes.data, and no store that was set aside; "+
-				"of a redis-server, name the RDB file", path)
+				"such as nodes.data, and no store that was set aside", path)
 		}
 		for _, data := range found {
 			info, err := os.Stat(data)
@@ -141,6 +140,17 @@ func openAll(paths []string) (dirs []*persistence.Stopped, err error) {
 		}
 	}
 	return dirs, nil
+}
+
+// HasData reports whether a data directory has, or may have, a store of a data group.
+func HasData(path string) bool {
+	d, err := persistence.OpenStopped(path)
+	if err != nil {
+		return true
+	}
+	defer d.Close()
+	stores, err := dataStores([]*persistence.Stopped{d})
+	return err != nil || len(stores) > 0
 }
 
 // storeAt is a store of a data group, and the directory that has it.

@@ -14,6 +14,7 @@ import (
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/datadir"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/manifest"
 	"github.com/redoubtdb/redoubt/persistence"
+	"github.com/redoubtdb/redoubt/persistence/aof"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -23,21 +24,23 @@ func ImportCommand() *cli.Command {
 	j := &job{}
 	return &cli.Command{
 		Name:      "import",
-		Usage:     "load RDB files, or the directories of stopped nodes",
+		Usage:     "load Redis' files, or the directories of stopped nodes",
 		ArgsUsage: "FILE... | DIRECTORY...",
-		Description: `Loads RDB files of Redis, Valkey or Redoubt into a running cluster, or the keys,
-functions and users in the data directories of stopped Redoubt nodes. Nothing is
-written if a file is damaged, or has a key that the cluster has already. If it is
-broken off, repeat it with --keep.
+		Description: `Loads RDB files, append-only files or whole directories of Redis or Valkey into a
+running cluster, or the keys, functions and users in the data directories of
+stopped Redoubt nodes. Nothing is written if a file is damaged, or has a key that
+the cluster has already. If it is broken off, repeat it with --keep.
 
 Examples:
    redoubt-cluster import dump.rdb --addr 192.0.2.11:7000
    redoubt-cluster import old/7000 old/7001 old/7002 --addr 192.0.2.11:7000`,
 		Flags: append(j.flags(), &cli.BoolFlag{Name: "salvage", Destination: &j.salvage,
-			Usage: "load data that are damaged, or may lack writes"}),
+			Usage: "load data that are damaged, or may lack writes"},
+			&cli.BoolFlag{Name: "skip-unsupported", Destination: &j.skipUnsupported,
+				Usage: "leave out keys and commands of types that Redoubt lacks"}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			if !cmd.Args().Present() {
-				return errors.New("import needs an RDB file, or the directories of stopped nodes: " +
+				return errors.New("import needs Redis' files, or the directories of stopped nodes: " +
 					"import FILE... --addr HOST:PORT")
 			}
 			if err := j.parse(cmd); err != nil {
@@ -49,43 +52,63 @@ Examples:
 }
 
 func (j *job) runImport(ctx context.Context, paths []string) error {
-	directories, err := areDirectories(paths)
+	sources, err := findSources(paths)
 	if err != nil {
 		return err
 	}
 	if err := j.connect(ctx); err != nil {
 		return err
 	}
-	if directories {
+	if sources == nil {
 		return j.importDirectories(ctx, paths)
 	}
-	for _, path := range paths {
-		file, err := j.open(path, path, j.only)
-		if err != nil {
-			return err
-		}
-		defer file.Close()
-	}
-	return j.importAll(ctx, nil, len(paths) > 1)
+	return j.importRedis(ctx, paths, sources)
 }
 
-// areDirectories reports whether the paths are directories, or else regular files.
-func areDirectories(paths []string) (directories bool, err error) {
+// findSources returns the data of a server for each path, or nil if all are directories of nodes.
+func findSources(paths []string) (sources []source, err error) {
 	for i, path := range paths {
 		info, err := os.Stat(path)
 		switch {
 		case err != nil:
-			return false, err
+			return nil, err
 		case !info.IsDir() && !info.Mode().IsRegular():
-			return false, fmt.Errorf("%s is no regular file: it has to be read twice", path)
+			return nil, fmt.Errorf("%s is no regular file: it has to be read twice", path)
 		case manifest.IsBackup(path):
-			return false, fmt.Errorf("%s is a backup: redoubt-cluster restore loads it", path)
-		case i > 0 && info.IsDir() != directories:
-			return false, fmt.Errorf("%s, %s: import takes either files or directories", paths[0], path)
+			return nil, fmt.Errorf("%s is a backup: redoubt-cluster restore loads it", path)
 		}
-		directories = info.IsDir()
+		if !info.IsDir() || !isOfNodes(path) {
+			s, err := findSource(path, info.IsDir())
+			if err != nil {
+				return nil, err
+			}
+			sources = append(sources, s)
+		}
+		if len(sources) != 0 && len(sources) != i+1 {
+			return nil, fmt.Errorf("%s, %s: import takes either files or directories of Redoubt nodes",
+				paths[0], path)
+		}
 	}
-	return directories, nil
+	return sources, nil
+}
+
+// isOfNodes reports whether a directory is to be read as that of stopped nodes. A node that has
+// refused to start beside Redis' data leaves a data directory without keys.
+func isOfNodes(dir string) bool {
+	found, err := persistence.FindStopped(dir)
+	if err != nil || len(found) == 0 {
+		return err != nil
+	}
+	dump, appendOnly, err := aof.InDirectory(dir)
+	return err == nil && dump+appendOnly == "" || slices.ContainsFunc(found, datadir.HasData)
+}
+
+// adviseScratch says what to do if there is no room for temporary files.
+func adviseScratch(err error) error {
+	if persistence.IsDiskFull(err) {
+		return fmt.Errorf("%w: set TMPDIR to a directory with room for copies of the data", err)
+	}
+	return err
 }
 
 // open is add for the file at path, which the caller closes.
@@ -112,11 +135,8 @@ func (j *job) importDirectories(ctx context.Context, paths []string) error {
 	defer os.RemoveAll(scratch)
 	from, err := datadir.Read(ctx, paths,
 		datadir.Options{Scratch: scratch, Slots: j.only, Salvage: j.salvage})
-	if persistence.IsDiskFull(err) {
-		err = fmt.Errorf("%w: set TMPDIR to a directory with room for copies of the data", err)
-	}
 	if err != nil {
-		return fmt.Errorf("nothing was loaded: %w", err)
+		return fmt.Errorf("nothing was loaded: %w", adviseScratch(err))
 	}
 	for _, note := range from.Notes {
 		fmt.Println("Note:", note)
@@ -158,11 +178,7 @@ func (j *job) importAll(ctx context.Context, functions []string, named bool) err
 		if err := im.checkImport(ctx, found); err != nil {
 			return fmt.Errorf("nothing was loaded: %w", err)
 		}
-		for _, code := range im.functions {
-			if !slices.Contains(functions, code) {
-				functions = append(functions, code)
-			}
-		}
+		functions = union(functions, im.functions)
 	}
 	if err := j.loadFunctions(ctx, functions); err != nil {
 		return fmt.Errorf("nothing was loaded: %w", err)

@@ -336,13 +336,13 @@ func TestImportOfSeveralFiles(t *testing.T) {
 	must(t, dest, "FCALL", "f", "0")
 }
 
-// The keys at the head of an append-only file are not all of its data.
+// What follows a snapshot is loaded too, or else refused.
 func TestImportOfAppendOnlyFiles(t *testing.T) {
 	to := redis.StartCluster(t)
 	dest := connect(t, to.Addr)
 	for name, c := range map[string]struct{ base, tail, want string }{
-		"commands follow":         {"0", "*2\r\n$3\r\nDEL\r\n$1\r\na\r\n", "append-only"},
-		"a time stamp follows":    {"0", "#TS:1\r\n", "append-only"},
+		"commands follow":         {"0", "*2\r\n$7\r\nPERSIST\r\n$1\r\na\r\n", ""},
+		"a time stamp follows":    {"0", "#TS:1\r\n", ""},
 		"in appendonlydir":        {"1", "", "append-only"},
 		"another file follows":    {"0", "REDIS0010\xff", "more bytes follow"},
 		"from redis-cli --rdb -":  {"0", strings.Repeat("5e", 20), ""},

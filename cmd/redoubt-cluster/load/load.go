@@ -1,5 +1,5 @@
 // Package load puts keys, functions and users into a running cluster, as a client. It has the
-// commands import (import.go), for RDB files and the directories of stopped nodes, and restore
+// commands import (import.go), for Redis' files and the directories of stopped nodes, and restore
 // (restore.go), for backups. Both come down to RDB files, which are loaded in passes.
 //
 // The first pass writes nothing: it finds damage, what the cluster could not take, and keys that
@@ -46,6 +46,8 @@ type job struct {
 	keep    bool
 	salvage bool
 	only    []slotmap.Range // the slots of --slots; nil: all
+
+	skipUnsupported bool
 
 	target   *target.Cluster
 	progress *show.Progress
