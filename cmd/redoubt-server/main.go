@@ -141,7 +141,6 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 		return err
 	}
 	defer site.Close()
-	warnOfDump(cfg, log)
 	storage, err := persistence.OpenDir(".", cfg.Cluster.ConfigFile, log)
 	if err != nil {
 		return fmt.Errorf("opening the data directory: %w", err)
@@ -158,7 +157,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 		defer os.Remove(path)
 	}
 	n, err := node.Start(withFailpoints(node.Deps{
-		Storage: storage, Bus: network, Logger: log, Listen: bus.ListenTCP,
+		Storage: storage, Bus: network, Logger: log, Listen: bus.ListenTCP, RedisDir: cfg.Storage.Dir,
 		AwaitGC: collector.NewWatch().Await, CountLong: tuner.CountLong, Applying: planted(cfg),
 	}, cfg.Network.Port), live)
 	if err != nil {
@@ -191,18 +190,6 @@ func sayReady(log *slog.Logger, cfg *config.Config, n *node.Node) {
 		"standalone-port", cfg.Standalone.Port, "standalone-tls-port", cfg.Standalone.TLSPort,
 		"sentinel-port", cfg.Standalone.SentinelPort, "http-port", cfg.Network.HTTPPort, "id", n.Self())
 	notifySystemd(log, stateReady)
-}
-
-// warnOfDump tells whoever has replaced a redis-server why its keys are not there. The current
-// directory is dir.
-func warnOfDump(cfg *config.Config, log *slog.Logger) {
-	dump, _ := cfg.Value("dbfilename")
-	_, noDump := os.Stat(dump)
-	_, noNode := os.Stat(cfg.Cluster.ConfigFile)
-	if noDump == nil && noNode != nil {
-		log.Warn("this new node does NOT load the RDB file in dir: redoubt-cluster import does",
-			"file", filepath.Join(cfg.Storage.Dir, dump))
-	}
 }
 
 // printVersionOrHelp handles --version and --help, and reports whether args were one of them.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -559,6 +560,27 @@ func (ag *Agent) bootstrapOwn(s memberKey, store *persistence.GroupStore) error 
 		return err
 	}
 	return ag.identity.Amend(func(r *identity.Record) { r.Founded = true })
+}
+
+// FoundOwn makes this new node the first member of its own group, with the snapshot that write
+// gives. It is called before the first Reconcile. If an earlier start has written such a snapshot,
+// that one stays.
+func (ag *Agent) FoundOwn(write func(w io.Writer, index, term uint64) error) error {
+	ag.mu.Lock()
+	defer ag.mu.Unlock()
+	s := memberKey{ag.identity.Record().Founding, roleData, 0}
+	store, err := ag.openStore(s)
+	if err != nil {
+		return err
+	}
+	first := replica.Entry{Index: 1, Term: 1}
+	err = replica.Found(store, ag.serverID(s), first.Term, first, func(w io.Writer) error {
+		return write(w, first.Index, first.Term)
+	})
+	if err == nil || errors.Is(err, replica.ErrNotEmpty) {
+		err = ag.bootstrapOwn(s, store)
+	}
+	return errors.Join(err, store.Close())
 }
 
 // stopGroup closes a member. The caller holds mu.

@@ -63,7 +63,7 @@ func loadRecord(s persistence.Storage, log *slog.Logger) (*Record, error) {
 		return nil, fmt.Errorf("reading the cluster config file: %w", unread)
 	}
 	r, err := decodeRecord(b)
-	if err != nil && bytes.Contains(b, []byte("vars currentEpoch")) {
+	if err != nil && isRedis(b) {
 		return nil, errors.New("not a cluster config file of this program, but of redis-server, " +
 			"which may still need it: set another dir or cluster-config-file")
 	}

@@ -38,6 +38,9 @@ type Deps struct {
 	Logger  *slog.Logger
 	Clock   func() int64 // the wall clock in ms since 1970, nil: the machine's
 
+	// RedisDir is where a new node looks for the files of a redis-server; "": nowhere.
+	RedisDir string
+
 	LeaseClock func() time.Time // for simulations: see replica.Deps
 
 	// AwaitGC waits while the process collects garbage; migrations call it between their pieces. If

@@ -33,6 +33,7 @@ import (
 	"github.com/redoubtdb/redoubt/metaraft/process"
 	"github.com/redoubtdb/redoubt/metaraft/recovery"
 	"github.com/redoubtdb/redoubt/metaraft/topology"
+	"github.com/redoubtdb/redoubt/persistence/aof"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/resp/server/info"
@@ -82,6 +83,10 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node: the command table: %w", err)
 	}
+	redisData, err := findRedisData(d, cfg.Load())
+	if err != nil {
+		return nil, err
+	}
 	p := process.New(d, cfg)
 	if p.Ports, err = newPorts(p.Ctx, d.Bus, cfg.Load(), d.Logger); err != nil {
 		return nil, err
@@ -102,7 +107,7 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 		n.shutdown()
 		return nil, err
 	}
-	if err := n.load(func() error { return n.startGroups(greeted) }); err != nil {
+	if err := n.load(func() error { return n.startGroups(greeted, redisData) }); err != nil {
 		n.shutdown()
 		return nil, err
 	}
@@ -212,8 +217,11 @@ func (n *Node) startCluster() (greeted bool, err error) {
 	return greeted, n.agent.StartMeta()
 }
 
-// startGroups opens the groups' stores, and starts the node's loops.
-func (n *Node) startGroups(greeted bool) error {
+// startGroups opens the groups' stores, and starts the node's loops. redisData may be nil.
+func (n *Node) startGroups(greeted bool, redisData *aof.Data) error {
+	if err := n.loadRedisData(redisData); err != nil {
+		return err
+	}
 	n.addresses.TellPeersWhile(func() { n.agent.Reconcile() })
 	if err := n.Err(); err != nil {
 		return err
