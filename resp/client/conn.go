@@ -38,6 +38,9 @@ func Open(ctx context.Context, dial Dial, addr string, timeout time.Duration) (*
 // Close ends the connection.
 func (c *Conn) Close() { _ = c.nc.Close() }
 
+// Socket returns the connection, for a caller that has received all answers and goes on by itself.
+func (c *Conn) Socket() net.Conn { return c.nc }
+
 // hasEnded reports whether the other end has closed a socket, and nothing is left to read.
 func (c *Conn) hasEnded() (ended bool) {
 	socket, ok := c.nc.(syscall.Conn)
@@ -105,17 +108,18 @@ func AppendCommand[Word any](b []byte, words ...Word) []byte {
 	for _, word := range words {
 		switch w := any(word).(type) {
 		case []byte:
-			b = appendWord(b, w)
+			b = AppendWord(b, w)
 		case string:
-			b = appendWord(b, w)
+			b = AppendWord(b, w)
 		default:
-			b = appendWord(b, fmt.Sprint(w))
+			b = AppendWord(b, fmt.Sprint(w))
 		}
 	}
 	return b
 }
 
-func appendWord[Word string | []byte](b []byte, w Word) []byte {
+// AppendWord appends one word of a command.
+func AppendWord[Word string | []byte](b []byte, w Word) []byte {
 	return append(append(appendHead(b, '$', len(w)), w...), "\r\n"...)
 }
 

@@ -245,7 +245,7 @@ func (im *importer) report(libraries int) {
 // findEvicted is the third pass, for a cluster that may have evicted keys while they were loaded.
 // It fails unless all of them are still there.
 func (j *job) findEvicted(ctx context.Context) error {
-	if !j.mayEvict(ctx) {
+	if !j.target.MayEvict(ctx) {
 		return nil
 	}
 	found := &comparison{}

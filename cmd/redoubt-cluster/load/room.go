@@ -70,15 +70,3 @@ func (j *job) checkRoom(ctx context.Context, found *findings) error {
 	}
 	return ctx.Err()
 }
-
-// mayEvict reports whether any node has a limit of memory and evicts keys, or does not tell.
-func (j *job) mayEvict(ctx context.Context) bool {
-	for _, addr := range j.target.Nodes() {
-		reply, err := j.access.Call(ctx, addr, "INFO", "memory")
-		if info := reply.String(); err != nil || access.InfoField(info, "maxmemory") != "0" &&
-			access.InfoField(info, "maxmemory_policy") != "noeviction" {
-			return true
-		}
-	}
-	return false
-}

@@ -205,6 +205,18 @@ func (t *Cluster) IsEmpty(ctx context.Context) bool {
 	return true
 }
 
+// MayEvict reports whether any node has a limit of memory and evicts keys, or does not tell.
+func (t *Cluster) MayEvict(ctx context.Context) bool {
+	for _, addr := range t.Nodes() {
+		reply, err := t.access.Call(ctx, addr, "INFO", "memory")
+		if info := reply.String(); err != nil || access.InfoField(info, "maxmemory") != "0" &&
+			access.InfoField(info, "maxmemory_policy") != "noeviction" {
+			return true
+		}
+	}
+	return false
+}
+
 // dial connects to the first node that answers.
 func (t *Cluster) dial(ctx context.Context) (c *client.Conn, err error) {
 	for _, addr := range t.Nodes() {

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/backup"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/follow"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/load"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/local"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/operate"
@@ -33,7 +34,7 @@ func commands() []*cli.Command {
 		category("Copy data",
 			backup.Command(),
 			load.RestoreCommand(),
-			load.ImportCommand(),
+			follow.Extend(load.ImportCommand()),
 		),
 		category("Repair",
 			recovery.Command(),
