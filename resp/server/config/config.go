@@ -12,7 +12,7 @@ import (
 type Config struct {
 	Settings         // typed values
 	File     string  // absolute path of the configuration file, "" when there is none
-	Extras   []Extra // user and rename-command lines, in order
+	Extras   []Extra // user, role and rename-command lines, in order
 
 	reg   *registry
 	text  []string // value of each directive of reg, as CONFIG GET prints it (see directive.show)
@@ -22,20 +22,33 @@ type Config struct {
 	included map[int]string // value of each directive after its last line in an included file
 
 	includeDirs []string // the directory at which each relative include began
-	unmatched   []string // patterns of include that matched no file
+	noticed     []Notice // about lines that the values do not tell of
 	overridden  []int    // directives changed between includes: see noteOverrides
 }
 
-// Extra is a line that is no directive with a value: "user ..." or "rename-command ...".
+// Extra is a line that is no directive with a value: "user ...", "role ..." or
+// "rename-command ...".
 type Extra struct {
 	Words []string // the first is in lower case
+	File  string   // as in FileError
 	Line  int
-	Text  string
 }
 
-// Fault makes the error that stops the start because of this line.
-func (e Extra) Fault(reason string) error {
-	return &FileError{Line: e.Line, Text: e.Text, Reason: reason}
+// Fault makes the error that stops the start because of this line. It shows only two words, since
+// the others may be secrets.
+func (e Extra) Fault(reason, nearest string) *FileError {
+	text := strings.Join(e.Words[:min(len(e.Words), 2)], " ")
+	if len(e.Words) > 2 {
+		text += " ..."
+	}
+	return &FileError{File: e.File, Line: e.Line, Text: text, Reason: reason, Nearest: nearest}
+}
+
+// Lines returns the Extras that begin with one of the words.
+func (c *Config) Lines(first ...string) []Extra {
+	return slices.DeleteFunc(slices.Clone(c.Extras), func(e Extra) bool {
+		return !slices.Contains(first, e.Words[0])
+	})
 }
 
 // Default returns the configuration with all directives at their defaults.
@@ -104,7 +117,7 @@ func (c *Config) Sensitive(name string) bool {
 	return !ok || c.reg.list[i].flags&sensitive != 0
 }
 
-// NeedsCertificates reports whether no client gets in without a certificate.
+// NeedsCertificates reports whether no client gets in over the network without a certificate.
 func (c *Config) NeedsCertificates() bool {
 	return c.Network.Port == 0 && c.Standalone.Port == 0 && c.TLS.AuthClients == "yes"
 }

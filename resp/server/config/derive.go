@@ -26,7 +26,8 @@ func (c *Config) network() Network {
 	return Network{
 		Bind: c.words("bind"), BindSource: c.str("bind-source-addr"), Port: c.int("port"),
 		UnixSocket: c.str("unixsocket"), UnixSocketPerm: c.mode("unixsocketperm"),
-		ProtectedMode: c.bool("protected-mode"), HTTPPort: c.int("http-port"),
+		UnixSocketGroup: c.str("unixsocketgroup"),
+		ProtectedMode:   c.bool("protected-mode"), HTTPPort: c.int("http-port"),
 		IdleTimeout: c.span("timeout", time.Second), KeepAlive: c.span("tcp-keepalive", time.Second),
 		EventLoop: c.bool("event-loop"),
 	}

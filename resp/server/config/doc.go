@@ -3,7 +3,8 @@
 // reads.
 //
 // Its job: names, types, defaults, limits and error texts of every directive of Redis 7.0 and of
-// ours; parsing; notices for directives that mean something else here or nothing. Not its job:
+// ours; what else the files of Redis and Valkey say (foreign.go); parsing;
+// notices for directives that mean something else here or nothing. Not its job:
 // acting on a value (the code that owns the behaviour reads it from a Config or subscribes to a
 // Live), or touching files other than those Parse is told to read.
 //

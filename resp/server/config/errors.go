@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 )
@@ -31,6 +32,7 @@ const (
 	errDirective    = refusal("Bad directive or wrong number of arguments")
 	errModuleValue  = refusal("Module config specified without value")
 	errModule       = refusal("Modules can't be loaded: this server has no module interface")
+	errByteOrder    = refusal("The file begins with a byte order mark: save it as UTF-8 without one")
 	errReplicaOf    = refusal("replicaof directive not allowed in cluster mode")
 	errLoneSentinel = refusal("sentinel-port needs standalone-port or standalone-tls-port")
 	errIncludeDepth = refusal("Too many nested include directives")
@@ -44,21 +46,46 @@ const (
 		"ports: remove it for a node of a cluster, or else standalone-port and standalone-tls-port")
 )
 
-// FileError is returned by Parse when the configuration is unusable. Its text is what redis-server
-// prints before it exits.
+// Faults is returned by Parse when the configuration is unusable: all that is wrong with it. Each
+// is a FileError or an OpenError.
+type Faults []error
+
+// fatalHeader is what redis-server prints before a FileError.
+const fatalHeader = "\n*** FATAL CONFIG FILE ERROR (Redis " + RedisVersion + ") ***\n"
+
+func (f Faults) Error() string {
+	texts := make([]string, len(f))
+	for i, err := range f {
+		if texts[i] = err.Error(); i > 0 {
+			texts[i] = strings.TrimPrefix(texts[i], fatalHeader)
+		}
+	}
+	return strings.Join(texts, "\n\n")
+}
+
+func (f Faults) Unwrap() []error { return f }
+
+// FileError is a fault of the configuration. Its text is what redis-server prints before it exits,
+// and the nearest word.
 type FileError struct {
-	Line   int    // 1 for the first; 0: the fault is not in one line
-	Text   string // the line
-	Reason string
+	File    string // an included file or the ACL file; "": the main one, with the command line
+	Line    int    // 1 for the first; 0: the fault is not in one line
+	Text    string // the line
+	Reason  string
+	Nearest string // the known word that most resembles an unknown one; "": none
 }
 
 func (e *FileError) Error() string {
 	var b strings.Builder
-	b.WriteString("\n*** FATAL CONFIG FILE ERROR (Redis " + RedisVersion + ") ***\n")
+	b.WriteString(fatalHeader)
 	if e.Line > 0 {
-		fmt.Fprintf(&b, "Reading the configuration file, at line %d\n>>> '%s'\n", e.Line, e.Text)
+		fmt.Fprintf(&b, "Reading %s, at line %d\n>>> '%s'\n",
+			cmp.Or(e.File, "the configuration file"), e.Line, e.Text)
 	}
 	b.WriteString(e.Reason)
+	if e.Nearest != "" {
+		fmt.Fprintf(&b, "\nDid you mean '%s'?", e.Nearest)
+	}
 	return b.String()
 }
 

@@ -21,9 +21,13 @@ const wildcards = "*?["
 
 // include reads further files. A pattern stands for those that match now, in order, maybe none.
 func (l *loader) include(name string) error {
-	if l.depth++; l.depth > maxIncludeDepth {
+	if l.circles { // going on would read the files again and again
+		return nil
+	}
+	if l.circles = l.depth == maxIncludeDepth; l.circles {
 		return errIncludeDepth
 	}
+	l.depth++
 	defer func() { l.depth-- }()
 	l.noteOverrides()
 	prefix, err := l.includePrefix(name)
@@ -37,16 +41,15 @@ func (l *loader) include(name string) error {
 		}
 	}
 	if len(files) == 0 {
-		l.config.unmatched = append(l.config.unmatched, prefix+name)
+		l.config.notice("include", "has no effect: no file matches "+prefix+name)
 	}
 	for _, file := range files {
 		content, err := l.read(file)
 		if err != nil {
-			return err
+			l.faults = append(l.faults, err)
+			continue
 		}
-		if err := l.load(content); err != nil {
-			return err
-		}
+		l.load(file, content)
 	}
 	return nil
 }

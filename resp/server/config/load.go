@@ -5,17 +5,26 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/redoubtdb/redoubt/resp"
 )
 
 // Stdin is the name under which Parse asks readFile for standard input.
 const Stdin = "-"
 
+// Check finds the faults of a configuration that this package cannot see. The configuration lacks
+// the lines that are known to be wrong.
+type Check func(*Config) Faults
+
 // Parse reads redis-server's command line, without the program's name: an optional configuration
 // file, an optional "-" for standard input, then options "--name value...". Later settings win. The
-// error is a FileError or an OpenError.
-func Parse(args []string, readFile func(name string) ([]byte, error)) (*Config, []Notice, error) {
+// error is Faults, with those of the checks, or an OpenError about the main file.
+func Parse(
+	args []string, readFile func(name string) ([]byte, error), checks ...Check,
+) (*Config, []Notice, error) {
 	line, err := splitArgs(args)
 	if err != nil {
 		return nil, nil, err
@@ -24,6 +33,12 @@ func Parse(args []string, readFile func(name string) ([]byte, error)) (*Config, 
 	if err := l.loadAll(line); err != nil {
 		return nil, nil, err
 	}
+	for _, check := range checks {
+		l.faults = append(l.faults, check(l.config)...)
+	}
+	if len(l.faults) > 0 {
+		return nil, nil, l.faults
+	}
 	return l.config, l.config.Notices(), nil
 }
 
@@ -31,32 +46,40 @@ func Parse(args []string, readFile func(name string) ([]byte, error)) (*Config, 
 type loader struct {
 	config   *Config
 	readFile func(name string) ([]byte, error)
-	depth    int // of include
+	depth    int  // of include
+	circles  bool // the includes have been too deep
+	faults   Faults
 }
 
+// loadAll returns an error only if it cannot go on. Others are in l.faults.
 func (l *loader) loadAll(line commandLine) error {
 	text, err := l.source(line)
 	if err != nil {
 		return err
 	}
-	if err := l.load(text); err != nil {
-		return err
-	}
-	if v, _ := l.config.Value("replicaof"); v != "" {
-		if !l.config.bool("cluster-enabled") {
-			return &FileError{Reason: errAloneReplicaOf.Error()}
-		}
-		return &FileError{Reason: errReplicaOf.Error()}
-	}
+	l.load("", text)
 	if err := l.absoluteDir(); err != nil {
 		return err
 	}
+	l.config.defaultMode()
 	l.config.defaultDatabases()
 	l.config.derive()
-	if err := l.config.checkStandalone(); err != nil {
-		return &FileError{Reason: err.Error()}
+	for _, err := range []error{l.config.checkReplicaOf(), l.config.checkStandalone()} {
+		if err != nil {
+			l.faults = append(l.faults, &FileError{Reason: err.Error()})
+		}
 	}
 	return nil
+}
+
+func (c *Config) checkReplicaOf() error {
+	switch {
+	case c.str("replicaof") == "":
+		return nil
+	case c.Standalone.Alone:
+		return errAloneReplicaOf
+	}
+	return errReplicaOf
 }
 
 // source joins what Redis reads as one text: the file, standard input, the options. Line numbers of
@@ -96,59 +119,81 @@ func (l *loader) read(name string) (string, error) {
 	return string(content), nil
 }
 
-func (l *loader) load(text string) error {
+// load reads the lines of a file, which is named as in FileError, and notes the wrong ones.
+func (l *loader) load(file, text string) {
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.Trim(line, " \t\r\n")
 		if line == "" || line[0] == '#' {
 			continue
 		}
-		if err := l.line(i+1, line); err != nil {
-			return asFileError(err, i+1, line)
+		words, ok := SplitWords(line)
+		e, err := Extra{Words: words, File: file, Line: i + 1}, error(errQuotes)
+		switch {
+		case i == 0 && HasByteOrderMark(line):
+			err = errByteOrder
+		case ok:
+			err = l.line(e)
+		}
+		if err != nil {
+			l.faults = append(l.faults, l.fault(e, line, err))
 		}
 	}
-	return nil
 }
 
-// asFileError adds the line to an error, unless the error comes from an included file.
-func asFileError(err error, number int, line string) error {
-	var file *FileError
-	var open *OpenError
-	if errors.As(err, &file) || errors.As(err, &open) {
+// HasByteOrderMark reports whether a text begins with that mark of UTF-8 or UTF-16.
+func HasByteOrderMark(text string) bool {
+	return strings.HasPrefix(text, "\ufeff") || strings.HasPrefix(text, "\xff\xfe") ||
+		strings.HasPrefix(text, "\xfe\xff")
+}
+
+// fault adds the line to an error, unless the error is about another file.
+func (l *loader) fault(e Extra, line string, err error) error {
+	if _, ok := errors.AsType[*OpenError](err); ok {
 		return err
 	}
-	return &FileError{Line: number, Text: line, Reason: err.Error()}
+	f := &FileError{File: e.File, Line: e.Line, Text: line, Reason: err.Error()}
+	if len(e.Words) == 0 {
+		return f
+	}
+	name, reg := e.Words[0], l.config.reg
+	if i, ok := reg.find(name); ok && len(e.Words) == 2 {
+		f.Nearest = resp.Nearest(e.Words[1], slices.Values(reg.list[i].words))
+	} else if err == errDirective && !has(lineNames, name) {
+		f.Nearest = reg.nearest(name)
+	}
+	if name == "rename-command" || f.Nearest == "rename-command" {
+		return e.Fault(f.Reason, f.Nearest)
+	}
+	return f
 }
 
-func (l *loader) line(number int, line string) error {
-	words, ok := SplitWords(line)
-	if !ok {
-		return errQuotes
-	}
-	if len(words) == 0 {
+func (l *loader) line(e Extra) error {
+	if len(e.Words) == 0 {
 		return nil
 	}
-	words[0] = strings.ToLower(words[0])
-	if i, ok := l.config.reg.find(words[0]); ok {
-		return l.set(i, words[1:])
+	e.Words[0] = strings.ToLower(e.Words[0])
+	if i, ok := l.config.reg.find(e.Words[0]); ok {
+		return l.set(i, e.Words[1:])
 	}
-	return l.other(Extra{Words: words, Line: number, Text: line})
+	return l.other(e)
 }
 
 // set gives directive i the words of one line.
 func (l *loader) set(i int, words []string) error {
 	c := l.config
 	d := &c.reg.list[i]
-	if d.flags&multi == 0 && len(words) != 1 {
+	several := d.flags&multi != 0 || d.name == "cluster-slot-stats-enabled" // as in Redis 8
+	if !several && len(words) != 1 {
 		return errWordCount
 	}
-	if d.flags&multi != 0 && len(words) == 1 && words[0] != "" {
+	if several && len(words) == 1 && words[0] != "" {
 		split, ok := SplitWords(words[0])
 		if !ok {
 			return errQuotes
 		}
 		words = split
 	}
-	value, err := d.read(c.before(i, c.given[i]), words)
+	value, err := d.read(c.before(i, c.given[i]), l.withStandIns(d, words))
 	if err != nil {
 		return err
 	}
@@ -164,11 +209,13 @@ func (l *loader) other(e Extra) error {
 	switch n := len(e.Words); {
 	case e.Words[0] == "include" && n == 2:
 		return l.include(e.Words[1])
-	case e.Words[0] == "rename-command" && n == 3, e.Words[0] == "user" && n >= 2:
+	case e.Words[0] == "rename-command" && n == 3, has("user role", e.Words[0]) && n >= 2:
 		l.config.Extras = append(l.config.Extras, e)
 		return nil
 	case e.Words[0] == "loadmodule" && n >= 2:
-		return errModule
+		return l.loadModule(e.Words[1])
+	case isForeign(e.Words[0]):
+		return l.foreign(e.Words)
 	case e.Words[0] == "sentinel":
 		return errSentinel
 	case strings.Contains(e.Words[0], "."):

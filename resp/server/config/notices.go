@@ -1,6 +1,9 @@
 package config
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // Notice says that directives which were given mean something else here, or nothing. The log prints
 // it at the start.
@@ -16,11 +19,7 @@ const noteUsual = "has no effect here; it has its usual value"
 // text together, in the order of the tables. Those that have no effect at their defaults come last,
 // all together: a stock redis.conf has dozens of them.
 func (c *Config) Notices() []Notice {
-	var out []Notice
-	for _, pattern := range c.unmatched {
-		text := "has no effect: no file matches " + pattern
-		out = append(out, Notice{Names: []string{"include"}, Text: text})
-	}
+	out := slices.Clone(c.noticed)
 	usual := Notice{Text: noteUsual, Usual: true}
 	at := map[string]int{}
 	for i := range c.reg.list {
@@ -45,6 +44,17 @@ func (c *Config) Notices() []Notice {
 		out = append(out, usual)
 	}
 	return out
+}
+
+// notice adds a name to the notice with this text, once. Only the loader calls it.
+func (c *Config) notice(name, text string) {
+	i := slices.IndexFunc(c.noticed, func(n Notice) bool { return n.Text == text })
+	if i < 0 {
+		i, c.noticed = len(c.noticed), append(c.noticed, Notice{Text: text})
+	}
+	if n := &c.noticed[i]; !slices.Contains(n.Names, name) {
+		n.Names = append(n.Names, name)
+	}
 }
 
 // Note returns what a Notice would say about one directive at its present value, "" nothing. The

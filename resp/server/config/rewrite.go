@@ -78,11 +78,10 @@ func (r *rewriter) place(line string) string {
 		r.places[i] = append(r.places[i], len(r.lines))
 		return line
 	}
-	switch name {
-	case "include":
+	if name == "include" {
 		r.lastInclude = len(r.lines)
-		return line
-	case "user", "rename-command":
+	}
+	if has(lineNames, name) || isForeign(name) {
 		return line
 	}
 	return rewriteUnknown + line

@@ -25,16 +25,17 @@ type Settings struct {
 
 // Network is where clients connect.
 type Network struct {
-	Bind           []string // addresses; a leading "-" means that it may be unavailable
-	BindSource     string   // source address for dialing other nodes; "": any
-	Port           int      // 0: none
-	HTTPPort       int      // of metrics, probes and the console; 0: none
-	UnixSocket     string
-	UnixSocketPerm fs.FileMode
-	ProtectedMode  bool
-	IdleTimeout    time.Duration // 0: never
-	KeepAlive      time.Duration // 0: off
-	EventLoop      bool          // new plain TCP connections have no goroutine of their own
+	Bind            []string // addresses; a leading "-" means that it may be unavailable
+	BindSource      string   // source address for dialing other nodes; "": any
+	Port            int      // 0: none
+	HTTPPort        int      // of metrics, probes and the console; 0: none
+	UnixSocket      string
+	UnixSocketPerm  fs.FileMode // 0: as the umask says
+	UnixSocketGroup string
+	ProtectedMode   bool
+	IdleTimeout     time.Duration // 0: never
+	KeepAlive       time.Duration // 0: off
+	EventLoop       bool          // new plain TCP connections have no goroutine of their own
 }
 
 // TLS is the certificates and rules of encrypted connections.

@@ -30,8 +30,8 @@ type Standalone struct {
 	Alone bool
 }
 
-// Open reports whether the node has a standalone port.
-func (s Standalone) Open() bool { return s.Port != 0 || s.TLSPort != 0 }
+// Open reports whether the node has a standalone port. One that is alone may have only unixsocket.
+func (s Standalone) Open() bool { return s.Port != 0 || s.TLSPort != 0 || s.Alone }
 
 func standaloneDirectives() []directive {
 	return []directive{
@@ -80,6 +80,15 @@ func (c *Config) ConcernsKeys(name string) bool {
 	}, c.reg.list[i].name))
 }
 
+// defaultMode makes a single server of a node that has unixsocket and no port, unless its mode is
+// given: no cluster can do with that.
+func (c *Config) defaultMode() {
+	i, _ := c.reg.find("cluster-enabled")
+	if !c.given[i] && c.clientPort() == 0 && c.str("unixsocket") != "" {
+		c.text[i] = "no"
+	}
+}
+
 // defaultDatabases gives a node with a standalone port its databases, unless their number is given.
 func (c *Config) defaultDatabases() {
 	if i, _ := c.reg.find("databases"); !c.given[i] && c.standalone().Open() {
@@ -89,7 +98,7 @@ func (c *Config) defaultDatabases() {
 
 // checkStandalone returns why the standalone, Sentinel and HTTP ports cannot be opened, or nil.
 func (c *Config) checkStandalone() error {
-	if c.Standalone.SentinelPort != 0 && !c.Standalone.Open() {
+	if s := c.Standalone; s.SentinelPort != 0 && s.Port == 0 && s.TLSPort == 0 {
 		return errLoneSentinel
 	}
 	if c.Standalone.Alone && c.int("standalone-port")+c.int("standalone-tls-port") != 0 {

@@ -35,8 +35,9 @@ func securityDirectives() []directive {
 	local := []string{"no", "yes", "local"}
 	return []directive{
 		text("requirepass", "").with(sensitive),
-		text("masteruser", "").says("has no effect: nodes that join prove masterauth alone"),
-		text("masterauth", "").with(sensitive).
+		text("masteruser", "").also("primaryuser").
+			says("has no effect: nodes that join prove masterauth alone"),
+		text("masterauth", "").also("primaryauth").with(sensitive).
 			says("is the password of nodes that join the cluster, in place of requirepass"),
 		text("aclfile", "").with(immutable),
 		boolean("acl-rescue", "no").with(immutable),

@@ -27,6 +27,8 @@ const (
 	noteShown    = "only changes what OBJECT ENCODING says: containers choose their own layout"
 	noteCiphers  = "has no effect: Go's TLS has safe suites only, and chooses among them"
 	noteTickets  = "has no effect: clients keep their sessions themselves, for a week at most"
+	noteForeign  = "has no effect: it sets what only other servers have"
+	noteBundled  = "has no effect: the module's commands and types do NOT exist here"
 	noteLater    = "is accepted but not supported yet: it has NO effect"
 )
 
@@ -38,9 +40,9 @@ func networkDirectives() []directive {
 		integer("http-port", "0", 0, maxPort).with(immutable),
 		integer("tcp-backlog", "511", 0, maxInt32).with(immutable).says(noteOS).unless("511"),
 		integer("socket-mark-id", "0", 0, maxUint32).with(immutable).says(noteOS).unless("0"),
-		text("unixsocket", "").with(immutable).says(noteLater).unless(""),
-		directive{name: "unixsocketperm", kind: kindOctal, def: "0", max: 0o777,
-			flags: immutable}.says(noteLater).unless("0"),
+		text("unixsocket", "").with(immutable),
+		{name: "unixsocketperm", kind: kindOctal, def: "0", max: 0o777, flags: immutable},
+		text("unixsocketgroup", "").with(immutable),
 		boolean("protected-mode", "yes"),
 		integer("timeout", "0", 0, maxInt32),
 		integer("tcp-keepalive", "300", 0, maxInt32),
@@ -102,10 +104,10 @@ func processDirectives() []directive {
 		enum("oom-score-adj", "no", "no", "yes", "relative", "absolute").says(noteOS).unless("no"),
 		special("oom-score-adj-values", "0 200 800", parseOomScores).says(noteOS).
 			unless("0 200 800"),
-		text("server_cpulist", "").with(immutable).says(noteOS),
-		text("bio_cpulist", "").with(immutable).says(noteOS),
-		text("aof_rewrite_cpulist", "").with(immutable).says(noteOS),
-		text("bgsave_cpulist", "").with(immutable).says(noteOS),
+		text("server_cpulist", "").also("server-cpulist").with(immutable).says(noteOS),
+		text("bio_cpulist", "").also("bio-cpulist").with(immutable).says(noteOS),
+		text("aof_rewrite_cpulist", "").also("aof-rewrite-cpulist").with(immutable).says(noteOS),
+		text("bgsave_cpulist", "").also("bgsave-cpulist").with(immutable).says(noteOS),
 		text("locale-collate", "").says("has no effect: strings are compared by their bytes").
 			unless(""),
 		boolean("hide-user-data-from-log", "yes").says("has no effect: it does not change the log"),
