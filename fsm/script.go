@@ -84,6 +84,7 @@ func errorFrom(w *resp.Writer, from int) string {
 // call runs a command for a script and writes its reply to w. A script without declared keys is
 // bound to the slot of the first key it touches, unless it may use several slots.
 func (r *runner) call(args [][]byte, w *resp.Writer) {
+	args = r.m.table.Translate(args)
 	if r.debug != nil && r.asksDebug(args) {
 		r.debug(args, w)
 		return
@@ -181,6 +182,9 @@ func (r *runner) denied(spec *command.Spec) bool {
 
 // permits reports whether the script's caller may run a command, and whether the command exists.
 func (r *runner) permits(args [][]byte) (yes, known bool) {
+	if args = r.m.table.Translate(args); args == nil {
+		return false, false
+	}
 	spec := r.named(args)
 	return spec != nil && (r.caller == nil || r.caller.May(spec, args)), spec != nil
 }

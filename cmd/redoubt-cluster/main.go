@@ -42,6 +42,10 @@ func report(err error) (status int) {
 			text += "; the command can be repeated"
 		}
 	}
+	if strings.Contains(text, "ERR unknown command '") {
+		text += "\nthis needs that command by its own name: if the server has a line of " +
+			"rename-command for it, restart it without"
+	}
 	prefix := tree.Program + ":"
 	for line := range strings.Lines(text) { // nodes, files and keys have a part in it
 		fmt.Fprintln(os.Stderr, prefix, show.Plain(strings.TrimSuffix(line, "\n")))

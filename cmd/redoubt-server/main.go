@@ -40,11 +40,8 @@ func run(args []string) error {
 	if done, err := printVersionOrHelp(args); done {
 		return err
 	}
-	cfg, notices, err := config.Parse(args, readFile)
+	cfg, notices, err := config.Parse(args, readFile, node.CheckCommands(os.ReadFile), refuse)
 	if err != nil {
-		return err
-	}
-	if err := refuse(cfg); err != nil {
 		return err
 	}
 	if err := os.Chdir(cfg.Storage.Dir); errors.Is(err, os.ErrNotExist) {
@@ -188,7 +185,8 @@ func sayReady(log *slog.Logger, cfg *config.Config, n *node.Node) {
 	log.Info("* Ready to accept connections", "version", config.Version,
 		"port", cfg.Network.Port, "tls-port", cfg.TLS.Port,
 		"standalone-port", cfg.Standalone.Port, "standalone-tls-port", cfg.Standalone.TLSPort,
-		"sentinel-port", cfg.Standalone.SentinelPort, "http-port", cfg.Network.HTTPPort, "id", n.Self())
+		"sentinel-port", cfg.Standalone.SentinelPort, "http-port", cfg.Network.HTTPPort,
+		"unixsocket", cfg.Network.UnixSocket, "id", n.Self())
 	notifySystemd(log, stateReady)
 }
 
@@ -217,21 +215,24 @@ The directives are those of redis.conf. Examples:
        redoubt-server --version
 `
 
-// refuse returns an error for a configuration that this server cannot honour.
-func refuse(cfg *config.Config) error {
-	if cfg.Network.Port == 0 && cfg.TLS.Port == 0 {
-		return errors.New("redoubt-server needs a client port: with port 0 set tls-port")
+// refuse returns the faults of a configuration with which this server cannot listen.
+func refuse(cfg *config.Config) (faults config.Faults) {
+	add := func(reason string) { faults = append(faults, &config.FileError{Reason: reason}) }
+	hasPort := cfg.Network.Port != 0 || cfg.TLS.Port != 0
+	switch {
+	case hasPort:
+	case cfg.Network.UnixSocket == "":
+		add("redoubt-server needs a client port: with port 0 set tls-port or unixsocket")
+	case !cfg.Standalone.Alone:
+		add("a node of a cluster needs port or tls-port, to which clients are redirected: " +
+			"unixsocket alone does with cluster-enabled no")
 	}
 	// Redis then listens nowhere; do not listen everywhere. "-$IP" gives "-" if IP is not set.
-	if len(cfg.Network.Bind) == 0 || slices.Contains(cfg.Network.Bind, "-") {
-		return errors.New("bind names no address, and there are no unix sockets: name one")
+	noAddress := len(cfg.Network.Bind) == 0 || slices.Contains(cfg.Network.Bind, "-")
+	if noAddress && (hasPort || cfg.Network.HTTPPort != 0) {
+		add("bind names no address: name one, or set port 0 beside unixsocket")
 	}
-	for _, e := range cfg.Extras {
-		if e.Words[0] != "user" {
-			return e.Fault("Renamed commands are not supported: see ACL for forbidding them")
-		}
-	}
-	return nil
+	return faults
 }
 
 func readFile(name string) ([]byte, error) {

@@ -64,6 +64,9 @@ type Table struct {
 	commands map[string]*Spec // by lower-case name
 	subs     map[string]*Spec // by "container|sub"
 	all      []*Spec          // top level, sorted by name
+
+	offered *Table // see rename.go; nil: nothing is renamed
+	longest int    // of the names that Rename has given
 }
 
 // NewTable gathers the specs of all families. It returns ErrDuplicate or
@@ -120,7 +123,7 @@ func (t *Table) All() []*Spec { return t.all }
 func (t *Table) Lookup(name []byte) *Spec {
 	var buf [maxNameBytes]byte
 	if len(name) > len(buf) {
-		return nil
+		return t.lookupLong(name)
 	}
 	return t.commands[string(appendLower(buf[:0], name))]
 }

@@ -338,9 +338,9 @@ func aclDryRun(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 		w.Errorf("ERR User '%s' not found", args[2])
 		return
 	}
-	spec, text := s.table.Resolve(request)
+	spec, text := s.table.Offered().Resolve(request)
 	switch {
-	case spec == nil && s.table.Named(request) != nil: // the number of arguments is wrong
+	case spec == nil && s.table.Offered().Named(request) != nil: // the number of arguments is wrong
 		w.Error(text)
 		return
 	case spec == nil:

@@ -39,6 +39,7 @@ const (
 // shared is what other connections see of a client, in CLIENT LIST above all.
 type shared struct {
 	created time.Time
+	unix    bool         // it has come over a unix socket
 	active  atomic.Int64 // ns since created, when something last came from the client or went to it
 	// last is always a spec of Server.table, since passKnown reuses it.
 	last    atomic.Pointer[command.Spec]
@@ -278,6 +279,7 @@ func (s *shared) flagLetters() string {
 		{"R", s.has(flagBrokenRedirect)},
 		{"B", mode != nil && mode.bcast},
 		{"c", s.has(flagClosing)},
+		{"U", s.unix},
 		{"r", s.has(flagReadonly)},
 		{"e", s.has(flagNoEvict)},
 		{"T", s.has(flagNoTouch)},

@@ -75,6 +75,9 @@ func configGet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		if c.standalone && strings.EqualFold(f[0], "cluster-enabled") {
 			f[1] = "no"
 		}
+		if s.accounts.hidesMasterAuth && namesMasterAuth(f[0]) {
+			f[1] = redacted
+		}
 		w.Pair(f[0], f[1])
 	}
 }
@@ -155,6 +158,11 @@ func (s *Server) answerConfig(_ context.Context, pairs [][2]string) (nothing, er
 		s.logConfigSet(former, pairs)
 	}
 	return nothing{}, err
+}
+
+// namesMasterAuth reads the name as Config.Get does.
+func namesMasterAuth(name string) bool {
+	return slices.Contains([]string{"masterauth", "primaryauth"}, strings.ToLower(name))
 }
 
 // setsPassword reads the name as Config.Set does. EqualFold would miss a dotted capital I.

@@ -170,12 +170,20 @@ const errProtected = "ERR DEBUG command not allowed. If the enable-debug-command
 	"in the configuration file, and then restart the server."
 
 func passKnown(c *Conn, q *call) string {
+	if t := c.srv.table; t.Renames() {
+		real := t.Translate(q.args)
+		if real == nil {
+			_, text := t.Offered().Resolve(q.args)
+			return q.unknown(c, text, t.Offered())
+		}
+		q.args = real
+	}
 	spec, text := c.shared.last.Load(), ""
 	if spec == nil || !spec.Matches(q.args) { // clients mostly repeat their last command
 		spec, text = c.srv.table.Resolve(q.args)
 	}
 	if spec == nil {
-		return q.unknown(c, text)
+		return q.unknown(c, text, c.srv.table)
 	}
 	q.spec = spec
 	if !spec.Runs() {
@@ -190,7 +198,7 @@ func passKnown(c *Conn, q *call) string {
 // unknown answers an unknown command. If it looks like HTTP, a hostile web page may have sent a
 // browser here. Then the connection is closed without a reply, so that no later line of the request
 // runs as a command.
-func (q *call) unknown(c *Conn, text string) string {
+func (q *call) unknown(c *Conn, text string, t *command.Table) string {
 	name := q.args[0]
 	if command.EqualFold(name, "POST") || command.EqualFold(name, "HOST:") {
 		if c.srv.mayLogStranger() {
@@ -199,7 +207,7 @@ func (q *call) unknown(c *Conn, text string) string {
 		}
 		c.closing = true
 	}
-	q.spec = c.srv.table.Named(q.args) // EXEC with a wrong number of arguments ends the transaction
+	q.spec = t.Named(q.args) // EXEC with a wrong number of arguments ends the transaction
 	return text
 }
 

@@ -274,7 +274,9 @@ func clusterCommands() []front {
 // commands, so the container has a run function too.
 func commandCommands() []front {
 	runs := func(run func(*command.Table, [][]byte, *resp.Writer)) runner {
-		return func(s *Server, _ *Conn, args [][]byte, w *resp.Writer) { run(s.table, args, w) }
+		return func(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
+			run(s.table.Offered(), args, w)
+		}
 	}
 	var subs []front
 	for _, sub := range describe.Commands() {

@@ -207,6 +207,9 @@ func New(d Deps) (*Server, error) {
 	if err := s.buildTable(d.Specs); err != nil {
 		return nil, fmt.Errorf("server: command table: %w", err)
 	}
+	if faults := RenameCommands(s.table, s.cfg.Load()); faults != nil {
+		return nil, faults
+	}
 	s.scriptCalls = s.newScriptCalls(d.Specs)
 	if err := s.sentinel.init(s, d.CutOff); err != nil {
 		return nil, fmt.Errorf("server: commands of the Sentinel port: %w", err)

@@ -46,15 +46,16 @@ import (
 
 // accounts is a node's ACL state.
 type accounts struct {
-	commands      *acl.Commands // the commands that rules may name
-	known         atomic.Pointer[knownUsers]
-	renewing      sync.Mutex  // serializes renewUsers
-	changing      permits     // serializes commitUsers
-	configured    []*acl.User // of the configuration's lines, or the aclfile
-	firstPassword string      // requirepass when configured was last set
-	samePassword  bool        // CONFIG SET has repeated requirepass; guarded by renewing
-	log           acl.Log
-	kept          func() []*slotmap.User // Deps.KeptUsers
+	commands        *acl.Commands // the commands that rules may name
+	known           atomic.Pointer[knownUsers]
+	renewing        sync.Mutex  // serializes renewUsers
+	changing        permits     // serializes commitUsers
+	configured      []*acl.User // of the configuration's lines, or the aclfile
+	firstPassword   string      // requirepass when configured was last set
+	samePassword    bool        // CONFIG SET has repeated requirepass; guarded by renewing
+	hidesMasterAuth bool        // see checkMasterAuth
+	log             acl.Log
+	kept            func() []*slotmap.User // Deps.KeptUsers
 
 	proposed atomic.Pointer[[]*slotmap.User] // by this node, as the cluster's first users
 }
@@ -259,17 +260,12 @@ func (s *Server) loadUsers() (err error) {
 
 // parseUsers returns the users of the lines "user ..." or of the aclfile.
 func (s *Server) parseUsers(cfg *config.Config) (users []*acl.User, problems string) {
-	var lines [][]string
-	for _, e := range cfg.Extras {
-		if e.Words[0] == "user" {
-			lines = append(lines, e.Words)
-		}
-	}
-	switch {
+	switch lines := cfg.Lines("user", "role"); {
 	case cfg.Security.ACLFile == "":
-		return acl.ParseLines(s.accounts.commands, "configuration", lines, s.allChannels())
+		users, wrong := acl.ParseLines(s.accounts.commands, wordsOf(lines), s.allChannels())
+		return users, acl.Describe("configuration", wrong)
 	case len(lines) > 0:
-		return nil, "users are either in the aclfile or in the configuration, not in both"
+		return nil, errUsersTwice
 	}
 	content, problem := s.readUserFile()
 	if problem != "" {
@@ -314,7 +310,9 @@ func (s *Server) warnOfUsers() {
 
 // checkMasterAuth objects to a configuration that has a password for nodes, and none for clients:
 // while the node lacks the cluster's users, any client can read masterauth, or send MEET. A new
-// node does not start so, unless the configuration describes the default user. Others warn.
+// node does not start so, unless the configuration describes the default user; or in protected
+// mode, which admits only clients of this machine, and then they are not shown masterauth. Others
+// warn.
 func (s *Server) checkMasterAuth(cfg *config.Config) error {
 	open := newUserList(s.ownUsers(cfg), "").defaultUser.Open()
 	if !open || cfg.Security.MasterAuth == "" || cfg.NeedsCertificates() {
@@ -324,7 +322,13 @@ func (s *Server) checkMasterAuth(cfg *config.Config) error {
 	isNew := len(known.m.Nodes()) < 2 && known.m.Assigned() == 0 && len(known.stored) == 0 &&
 		!known.kept
 	isDefault := func(u *acl.User) bool { return u.Name == slotmap.DefaultUser }
-	if isNew && !slices.ContainsFunc(s.accounts.configured, isDefault) {
+	switch unmeant := !slices.ContainsFunc(s.accounts.configured, isDefault); {
+	case unmeant && cfg.Network.ProtectedMode:
+		s.accounts.hidesMasterAuth = true
+		s.log.Warn("masterauth is set and requirepass is not: CONFIG GET hides masterauth, but any " +
+			"client of this machine may send CLUSTER MEET. Give the default user a password")
+		return nil
+	case unmeant && isNew:
 		return errors.New("masterauth is set and requirepass is not, so any client could read " +
 			"masterauth and join the cluster: set requirepass too. If clients are to need no " +
 			"password, say so with: user default on nopass ~* &* +@all")
@@ -338,8 +342,7 @@ func (s *Server) checkMasterAuth(cfg *config.Config) error {
 func (s *Server) readUserFile() (content []byte, problem string) {
 	content, err := s.admin.ReadUserFile()
 	if err != nil {
-		return nil, fmt.Sprintf("Error loading ACLs, opening file '%s': %s",
-			s.cfg.Load().Security.ACLFile, config.ReasonOf(err))
+		return nil, cannotOpenUsers(s.cfg.Load().Security.ACLFile, err)
 	}
 	return content, ""
 }
@@ -467,6 +470,9 @@ func (k *knownUsers) toStored(change userChange) slotmap.Change {
 	}
 	stored := make([]*slotmap.User, len(users))
 	for i, u := range users {
+		if !k.m.Allows(slotmap.LevelThird) {
+			u = u.ForLevelSecond()
+		}
 		stored[i] = &slotmap.User{Name: u.Name, Rules: u.Rules()}
 	}
 	c := slotmap.ChangeUsers(stored, change.gone, k.m.Version)

@@ -72,7 +72,8 @@ func (v *Visitor) check(command []string) (name string, allowed bool) {
 		args[i] = []byte(word)
 	}
 	spec := v.srv.table.Named(args)
-	if spec == nil || v.user == nil {
+	renamed := v.srv.table.Offered().Named(args) != spec // a visitor does not know the new name
+	if spec == nil || renamed || v.user == nil {
 		return command[0], false
 	}
 	why, _ := v.user.Check(spec, args)

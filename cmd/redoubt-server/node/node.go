@@ -87,6 +87,9 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	if faults := server.RenameCommands(table, cfg.Load()); faults != nil {
+		return nil, faults
+	}
 	p := process.New(d, cfg)
 	if p.Ports, err = newPorts(p.Ctx, d.Bus, cfg.Load(), d.Logger); err != nil {
 		return nil, err
@@ -112,6 +115,14 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 		return nil, err
 	}
 	return n, nil
+}
+
+// CheckCommands returns server.CheckCommands for this build's commands.
+func CheckCommands(readFile func(name string) ([]byte, error)) config.Check {
+	return func(cfg *config.Config) config.Faults {
+		specs := append(command.Specs(), lua.Specs(nil)...) // no script runs
+		return server.CheckCommands(specs, cfg, readFile)
+	}
 }
 
 // LevelVerbose is Redis' log level between debug and notice.

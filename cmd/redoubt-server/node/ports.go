@@ -20,7 +20,8 @@ import (
 )
 
 // A node's ports are the bus, the cluster port and the standalone port, those two plain or with
-// TLS, and the Sentinel port. Package bind decides at which addresses they are open.
+// TLS, and the Sentinel port. Package bind decides at which addresses they are open. The unix
+// socket serves as port does: as the cluster port, or with cluster-enabled no as a standalone one.
 
 const maxPort = 65535
 
@@ -51,7 +52,19 @@ func Probe(network bus.Network, c *config.Config) error {
 			return fmt.Errorf("listening for clients: %w", err)
 		}
 	}
-	return nil
+	return withUnixSocket(c, net.Listener.Close)
+}
+
+// withUnixSocket opens the unix socket and calls use, if there is to be one.
+func withUnixSocket(c *config.Config, use func(net.Listener) error) error {
+	if c.Network.UnixSocket == "" {
+		return nil
+	}
+	l, err := bind.Unix(c.Network.UnixSocket, c.Network.UnixSocketPerm, c.Network.UnixSocketGroup)
+	if err != nil {
+		return fmt.Errorf("listening for clients: %w", err)
+	}
+	return use(l)
 }
 
 // busPort returns the port at which the bus listens; 0: none (alone.go).
@@ -91,9 +104,9 @@ func (n *Node) Frontend() *server.Server { return n.frontend.Load() }
 // openClientPorts opens the ports that the frontend serves.
 func (n *Node) openClientPorts(ready <-chan struct{}) error {
 	c, s := n.Config.Load(), n.server
-	plain, tls := c.Network.Port, c.TLS.Port
+	plain, tls, unix := c.Network.Port, c.TLS.Port, s.Serve
 	if c.Standalone.Alone { // they are its standalone ports
-		plain, tls = 0, 0
+		plain, tls, unix = 0, 0, s.ServeStandalone
 	}
 	for _, p := range []struct {
 		port  int
@@ -107,31 +120,36 @@ func (n *Node) openClientPorts(ready <-chan struct{}) error {
 			return err
 		}
 	}
-	return nil
+	return withUnixSocket(c, func(l net.Listener) error {
+		n.Goroutines.Go(func() { n.accept(l, ready, unix) })
+		return nil
+	})
 }
 
-// openClientPort opens a port for clients. They wait in the listener's queue until ready is closed.
+// openClientPort opens a port for clients.
 func (n *Node) openClientPort(
 	port int, ready <-chan struct{}, serve func(net.Listener) error,
 ) error {
-	accept := func(l net.Listener) {
-		<-ready
-		if n.Err() != nil || n.Ctx.Err() != nil { // it may just have learned that it was replaced
-			_ = l.Close()
-			return
-		}
-		if err := serve(l); err != nil && !errors.Is(err, server.ErrClosed) {
-			n.Fail(fmt.Errorf("serving clients: %w", err))
-		}
-	}
 	return n.Ports.Open(port, func(addr string) error {
 		l, err := n.Deps.Listen(addr)
 		if err != nil {
 			return fmt.Errorf("listening for clients: %w", err)
 		}
-		n.Goroutines.Go(func() { accept(l) })
+		n.Goroutines.Go(func() { n.accept(l, ready, serve) })
 		return nil
 	})
+}
+
+// accept serves the clients of a listener. They wait in its queue until ready is closed.
+func (n *Node) accept(l net.Listener, ready <-chan struct{}, serve func(net.Listener) error) {
+	<-ready
+	if n.Err() != nil || n.Ctx.Err() != nil { // it may just have learned that it was replaced
+		_ = l.Close()
+		return
+	}
+	if err := serve(l); err != nil && !errors.Is(err, server.ErrClosed) {
+		n.Fail(fmt.Errorf("serving clients: %w", err))
+	}
 }
 
 var _ bind.Machine = bus.TCPNetwork{}

@@ -28,8 +28,9 @@ const (
 	errNoPassword ruleError = "The password you are trying to remove from the user does not exist"
 	errHash       ruleError = "The password hash must be exactly 64 characters and contain only " +
 		"lowercase hexadecimal characters"
-	errSubArg ruleError = "Allowing first-arg of a subcommand is not supported"
-	errUTF8   ruleError = "Only UTF-8 is supported"
+	errSubArg    ruleError = "Allowing first-arg of a subcommand is not supported"
+	errUTF8      ruleError = "Only UTF-8 is supported"
+	errDatabases ruleError = "Users cannot be limited to databases here: use key patterns instead"
 )
 
 // selector is a set of commands together with the keys and channels that they may use. A user has
@@ -58,8 +59,9 @@ type selector struct {
 type words map[string]word
 
 type word struct {
-	text   string // as given
-	number int    // in the order in which the selector got them
+	text    string // as given
+	number  int    // in the order in which the selector got them
+	foreign bool   // see foreign.go
 }
 
 // inOrder returns the original texts of the words, in the order in which they were given.
@@ -118,6 +120,9 @@ func (s *selector) apply(rule string) error {
 		s.applyAll(true)
 	case "nocommands", "-@all":
 		s.applyAll(false)
+	case "alldbs": // Valkey's; it always holds
+	case "resetdbs":
+		return errDatabases
 	default:
 		return s.applyOther(rule)
 	}
@@ -135,13 +140,15 @@ func (s *selector) applyOther(rule string) error {
 	case rule[0] == '-':
 		id := s.commands.find(rule[1:])
 		if id < 0 {
-			return errUnknown
+			return s.keepForeign(rule)
 		}
 		s.allow(id, false)
-		s.noteRule(rule)
+		s.noteRule(rule, false)
 		return nil
 	case rule[0] == '+':
 		return s.addCommand(rule)
+	case strings.HasPrefix(strings.ToLower(rule), "db="):
+		return errDatabases
 	}
 	return errSyntax
 }
@@ -163,10 +170,10 @@ func (s *selector) allow(id int, in bool) {
 func (s *selector) applyCategory(rule string) error {
 	bit := category(rule[2:])
 	if bit == 0 {
-		return errUnknown
+		return s.keepForeign(rule)
 	}
 	s.commands.inCategory(bit, func(id int) { s.allow(id, rule[0] == '+') })
-	s.noteRule(rule)
+	s.noteRule(rule, false)
 	return nil
 }
 
@@ -176,22 +183,22 @@ func (s *selector) addCommand(rule string) error {
 	bar := strings.LastIndexByte(name, '|')
 	if id := s.commands.find(name); id >= 0 {
 		s.allow(id, true)
-		s.noteRule(rule)
+		s.noteRule(rule, false)
 		return nil
 	}
 	if bar < 0 {
-		return errUnknown
+		return s.keepForeign(rule)
 	}
 	id, arg := s.commands.find(name[:bar]), name[bar+1:]
 	switch {
 	case id < 0:
-		return errUnknown
+		return s.keepForeign(rule)
 	case s.commands.all[id].sub:
 		return errSubArg
 	case arg == "":
 		return errSyntax
 	case len(s.commands.all[id].subs) > 0:
-		return errUnknown
+		return s.keepForeign(rule)
 	}
 	if err := checkPattern(arg); err != nil {
 		return err
@@ -201,26 +208,26 @@ func (s *selector) addCommand(rule string) error {
 		if s.firstArgs[id] == nil {
 			s.firstArgs[id] = words{}
 		}
-		s.firstArgs[id][folded] = s.newWord(arg)
-		s.noteRule(rule)
+		s.firstArgs[id][folded] = s.newWord(arg, false)
+		s.noteRule(rule, false)
 	}
 	return nil
 }
 
 // noteRule records a command rule and drops the rules that it overrides: an earlier rule for the
 // same name and, for a whole command, all rules for its subcommands and first arguments.
-func (s *selector) noteRule(rule string) {
+func (s *selector) noteRule(rule string, foreign bool) {
 	about := string(resp.Lower(rule[1:]))
 	whole, _, part := strings.Cut(about, "|")
 	if !part || s.rules[whole] == nil {
 		s.rules[whole] = words{}
 	}
-	s.rules[whole][about] = s.newWord(rule)
+	s.rules[whole][about] = s.newWord(rule, foreign)
 }
 
-func (s *selector) newWord(text string) word {
+func (s *selector) newWord(text string, foreign bool) word {
 	s.given++
-	return word{text, s.given}
+	return word{text, s.given, foreign}
 }
 
 // addKeys reads "~pattern", "%R~pattern", "%W~pattern" or "%RW~pattern".
@@ -332,7 +339,8 @@ func (s *selector) describeChannels() string {
 }
 
 func (s *selector) describeCommands() string {
-	return s.commands.describe(s.allowed, s.future, s.firstArgs)
+	ours := s.commands.describe(s.allowed, s.future, s.firstArgs)
+	return strings.Join(append([]string{ours}, s.foreignRules()...), " ")
 }
 
 // text is the selector in one line, with the given rules about keys and commands.

@@ -10,7 +10,6 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/hex"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -347,68 +346,6 @@ func (s *selector) write(w *resp.Writer) {
 		w.BulkString(pair[0])
 		w.BulkString(pair[1])
 	}
-}
-
-// ParseFile reads an ACL file: one user a line. problems is "" or what is wrong, in Redis' words,
-// and then there are no users. The default user may be missing.
-func ParseFile(
-	c *Commands, name string, content []byte, allChannels bool,
-) (users []*User, problems string) {
-	texts := strings.Split(string(content), "\n")
-	lines := make([][]string, len(texts))
-	for i, text := range texts {
-		if text = strings.Trim(text, " \t\r\n"); text != "" {
-			lines[i] = strings.Split(text, " ")
-		}
-	}
-	return ParseLines(c, name, lines, allChannels)
-}
-
-// ParseLines is ParseFile for lines that are split into words already. A word may contain spaces.
-func ParseLines(
-	c *Commands, name string, lines [][]string, allChannels bool,
-) (users []*User, problems string) {
-	var wrong strings.Builder
-	for i, words := range lines {
-		if len(words) == 0 {
-			continue
-		}
-		u, text := parseLine(c, words, allChannels)
-		switch {
-		case text != "":
-			fmt.Fprintf(&wrong, "%s:%d%s", name, i+1, text)
-		case slices.ContainsFunc(users, func(o *User) bool { return o.Name == u.Name }):
-			fmt.Fprintf(&wrong, "WARNING: Duplicate user '%s' found on line %d. ", u.Name, i+1)
-		default:
-			users = append(users, u)
-		}
-	}
-	if wrong.Len() > 0 {
-		return nil, wrong.String() + "WARNING: ACL errors detected, no change to the previously " +
-			"active ACL rules was performed"
-	}
-	return users, ""
-}
-
-func parseLine(c *Commands, words []string, allChannels bool) (u *User, problem string) {
-	if words[0] != "user" || len(words) < 2 {
-		return nil, " should start with user keyword followed by the username. "
-	}
-	if problem := CheckName(words[1]); problem != "" {
-		return nil, ": " + problem + ". "
-	}
-	rules, unmatched := Join(words[2:])
-	if unmatched >= 0 {
-		return nil, ": Unmatched parenthesis in selector definition."
-	}
-	u, rule, err := NewUser(c, words[1], allChannels).Change(rules, allChannels)
-	switch {
-	case err == errUnknown: // no secret is in such a rule
-		return nil, fmt.Sprintf(": Error in applying operation '%s': %s. ", rule, err)
-	case err != nil:
-		return nil, ": " + err.Error() + ". "
-	}
-	return u, ""
 }
 
 // CheckName returns what is wrong with a user's name, or "".

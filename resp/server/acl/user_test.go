@@ -58,7 +58,7 @@ func TestAnyUserIsReadBack(t *testing.T) {
 	inner := rapid.SampledFrom(strings.Fields(`~* ~a ~ ~( ~a) ~"' %R~* %W~* %RW~* %R~a %W~a %r~~ %R
 		allkeys resetkeys &* &a & &) allchannels resetchannels +@all -@all +@read -@read +@string
 		-@slow +@keyspace +get -get +GET +get|a +get|A +get|( +object -object +object|freq
-		-object|freq +keys -KEYS +keys|a`))
+		-object|freq +keys -KEYS +keys|a +vadd -VADD +@json +json.get +vadd|a alldbs`))
 	rule := rapid.OneOf(inner, inner,
 		rapid.SampledFrom(strings.Fields(`on off nopass resetpass >a >b <a reset clearselectors
 			sanitize-payload skip-sanitize-payload`)),
@@ -153,7 +153,7 @@ func TestUserFile(t *testing.T) {
 	const end = "WARNING: ACL errors detected, no change to the previously active ACL rules was " +
 		"performed"
 	for content, want := range map[string]string{
-		"# no comments": "f:1 should start with user keyword followed by the username. ",
+		"no comment": "f:1 should start with user keyword followed by the username. ",
 		"user a +nosuch": "f:1: Error in applying operation '+nosuch': Unknown command or " +
 			"category name in ACL. ",
 		"user a #secret": "f:1: The password hash must be exactly 64 characters and contain " +

@@ -37,10 +37,11 @@ type Extra struct {
 // Fault makes the error that stops the start because of this line. It shows only two words, since
 // the others may be secrets.
 func (e Extra) Fault(reason, nearest string) *FileError {
-	text := strings.Join(e.Words[:min(len(e.Words), 2)], " ")
-	if len(e.Words) > 2 {
-		text += " ..."
+	words := strings.Fields(strings.Join(e.Words, " "))
+	if len(words) > 2 {
+		words = append(words[:2], "...")
 	}
+	text := strings.Join(words, " ")
 	return &FileError{File: e.File, Line: e.Line, Text: text, Reason: reason, Nearest: nearest}
 }
 

@@ -154,9 +154,9 @@ func TestFatalErrors(t *testing.T) {
 		{[]string{bad}, head + "Reading the configuration file, at line 3\n>>> 'foo  bar'\nBad " +
 			"directive or wrong number of arguments"},
 		{[]string{"--include", bad}, head +
-			"Reading the configuration file, at line 3\n>>> 'foo  bar'\nBad directive or wrong " +
+			"Reading " + bad + ", at line 3\n>>> 'foo  bar'\nBad directive or wrong " +
 			"number of arguments"},
-		{[]string{loop}, head + "Reading the configuration file, at line 1\n>>> 'include " + loop +
+		{[]string{loop}, head + "Reading " + loop + ", at line 1\n>>> 'include " + loop +
 			"'\nToo many nested include directives"},
 		{[]string{"--replicaof", "h", "1"},
 			head + "replicaof directive not allowed in cluster mode"},
@@ -179,7 +179,7 @@ func TestNotices(t *testing.T) {
 	t.Parallel()
 	_, notices, err := config.Parse([]string{"--appendonly", "yes", "--appendfilename", "x",
 		"--appendfsync", "everysec", "--save", "",
-		"--repl-diskless-sync", "yes", "--cluster-enabled", "yes", "--unixsocket", "/x",
+		"--repl-diskless-sync", "yes", "--cluster-enabled", "yes", "--shutdown-on-sigint", "now",
 		"--slave-read-only", "yes"}, readNothing)
 	if err != nil {
 		t.Fatal(err)
@@ -189,7 +189,7 @@ func TestNotices(t *testing.T) {
 		words := strings.Fields(n.Text)
 		got = append(got, strings.Join(n.Names, ",")+" "+words[0])
 	}
-	want := []string{"unixsocket is", "appendfsync is", "appendonly,appendfilename has",
+	want := []string{"shutdown-on-sigint is", "appendfsync is", "appendonly,appendfilename has",
 		"repl-diskless-sync has"}
 	if last := len(notices) - 1; !notices[last].Usual { // repl-diskless-sync yes
 		t.Errorf("%q is no usual value", notices[last].Names)

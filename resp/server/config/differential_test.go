@@ -38,6 +38,8 @@ func ours() []string {
 		"hotkeys-top-k", "hotkeys-sampling-percentage", "hotkeys-window-seconds",
 		"locale-collate", "set-max-listpack-entries", "set-max-listpack-value",
 		"hide-user-data-from-log", "rdb-version-check", "dual-channel-replication-enabled",
+		"primaryauth", "primaryuser", "unixsocketgroup",
+		"server-cpulist", "bio-cpulist", "aof-rewrite-cpulist", "bgsave-cpulist",
 	}
 }
 

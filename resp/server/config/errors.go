@@ -32,7 +32,6 @@ const (
 	errDirective    = refusal("Bad directive or wrong number of arguments")
 	errModuleValue  = refusal("Module config specified without value")
 	errModule       = refusal("Modules can't be loaded: this server has no module interface")
-	errByteOrder    = refusal("The file begins with a byte order mark: save it as UTF-8 without one")
 	errReplicaOf    = refusal("replicaof directive not allowed in cluster mode")
 	errLoneSentinel = refusal("sentinel-port needs standalone-port or standalone-tls-port")
 	errIncludeDepth = refusal("Too many nested include directives")
@@ -45,6 +44,9 @@ const (
 	errAloneStandalone = refusal("with cluster-enabled no, port and tls-port are the standalone " +
 		"ports: remove it for a node of a cluster, or else standalone-port and standalone-tls-port")
 )
+
+// ErrByteOrder is why a file for which HasByteOrderMark holds is refused, as Redis refuses it.
+const ErrByteOrder = refusal("The file begins with a byte order mark: save it as UTF-8 without one")
 
 // Faults is returned by Parse when the configuration is unusable: all that is wrong with it. Each
 // is a FileError or an OpenError.

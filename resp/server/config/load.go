@@ -130,7 +130,7 @@ func (l *loader) load(file, text string) {
 		e, err := Extra{Words: words, File: file, Line: i + 1}, error(errQuotes)
 		switch {
 		case i == 0 && HasByteOrderMark(line):
-			err = errByteOrder
+			err = ErrByteOrder
 		case ok:
 			err = l.line(e)
 		}

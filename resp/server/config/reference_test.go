@@ -61,6 +61,8 @@ var meanings = map[string]string{
 	"standalone-port":     "where the node is [one standalone Redis](one-address.md); 0 is none",
 	"standalone-timeout":  "milliseconds for which a command on that port waits for a master",
 	"standalone-tls-port": "the standalone port with TLS",
+
+	"unixsocket": "serves as `port` does; with `port 0` the node is a single server",
 }
 
 // TestReference fails when the directives in docs/reference.md are not those of the tables.

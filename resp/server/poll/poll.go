@@ -56,12 +56,12 @@ func HoldOpen(nc net.Conn) {
 	control(nc, func(fd int) { _, _ = syscall.Dup(fd) })
 }
 
-// control calls f with the descriptor of nc, if that is an open TCP connection.
+// control calls f with the descriptor of nc, if that is an open socket.
 func control(nc net.Conn, f func(fd int)) {
 	switch s := nc.(type) {
 	case interface{ Control(func(fd int)) error }:
 		_ = s.Control(f)
-	case *net.TCPConn:
+	case syscall.Conn:
 		if raw, err := s.SyscallConn(); err == nil {
 			_ = raw.Control(func(fd uintptr) { f(int(fd)) })
 		}
