@@ -214,7 +214,11 @@ func drawEntry(
 ) (entry []byte, ops []Op) {
 	switch rapid.IntRange(0, 12).Draw(t, "kind") {
 	case 0:
-		return EncodeTick(h, TickBody{SafeIndex: h.Seq / 2}), nil
+		tick := TickBody{SafeIndex: h.Seq / 2}
+		if rapid.Bool().Draw(t, "with a pause") {
+			tick.Pause = Pause{Fence: h.Seq, On: rapid.Bool().Draw(t, "on")}
+		}
+		return EncodeTick(h, tick), nil
 	case 1:
 		return EncodeNewTerm(h), nil
 	case 2:
