@@ -199,6 +199,11 @@ func outageCases() []judgeCase {
 		{name: "followers are cut", masters: 1, layout: "a b c",
 			happens: func(w *world) { w.own(1).Members[2].Unreachable = true }, verdict: Degraded,
 			codes: "link-cut", says: "b:7001 does not reach c:7002", unsettled: true},
+		{name: "expiry is paused", masters: 3, layout: threeByThree,
+			happens: func(w *world) {
+				w.Map, _ = w.Map.Apply(slotmap.RaiseLevel(slotmap.LevelThird, w.Map.Version))
+				w.Map, _ = w.Map.Apply(slotmap.BeginPause(slotmap.Pause{Name: "copy", Seconds: 60}))
+			}, codes: "expiry-paused", says: "because of the pause copy"},
 	}
 }
 
