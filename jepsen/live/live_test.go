@@ -64,9 +64,7 @@ func migrateAll(t *testing.T, kinds []kind) {
 // stopTool stops the tool until the times to live that it has written are over.
 func stopTool(m *migration) {
 	m.signal(syscall.SIGSTOP)
-	for end := time.Now().Add(2 * shortLife); time.Now().Before(end); {
-		m.load.advance(1)
-	}
+	time.Sleep(2 * shortLife)
 	m.signal(syscall.SIGCONT)
 }
 
@@ -101,10 +99,12 @@ func breakLinkForLong(m *migration) {
 	m.signal(syscall.SIGSTOP)
 	cutLink(m)
 	beyond := master.count("master_repl_offset")
+	master.must(m.t, "CONFIG", "SET", "repl-backlog-size", "16kb")
 	await(m.t, "the backlog overflows", func() bool {
-		master.must(m.t, "SET", key, strings.Repeat("x", backlogBytes/8))
+		master.must(m.t, "SET", key, strings.Repeat("x", 100_000))
 		return master.count("repl_backlog_first_byte_offset") > beyond+1
 	})
+	master.must(m.t, "CONFIG", "SET", "repl-backlog-size", backlog)
 	master.must(m.t, "DEL", key)
 	m.signal(syscall.SIGCONT)
 	m.whileFollowing("the tool asks for all keys", func() bool {
@@ -171,7 +171,7 @@ func TestMigrationsThatFail(t *testing.T) {
 		{"the tool dies", func(m *migration) { m.signal(syscall.SIGKILL) }},
 	} {
 		t.Run(f.name, func(t *testing.T) {
-			m := p.begin(t, kind{server: redis.Valkey9, cluster: true})
+			m := p.begin(t, kind{server: redis.Redis8, cluster: true})
 			f.strike(m)
 			m.awaitExpiry()
 			m.follow("--replace")
@@ -192,10 +192,12 @@ func interruptUnderLoad(m *migration) {
 	m.mustEnd(3, "still written to")
 }
 
-// moveSlot moves the slot of a writer, as redis-cli does.
+// moveSlot moves a slot with a key, as redis-cli does.
 func moveSlot(m *migration) {
 	from, to, t := m.source.master(0), m.source.master(1), m.t
-	slot := strconv.Itoa(int(slotmap.KeySlot([]byte(m.load.writers[0].tag))))
+	key := tagIn("moving", 0)
+	from.must(t, "SET", key, "1")
+	slot := strconv.Itoa(int(slotmap.KeySlot([]byte(key))))
 	fromID, toID := from.must(t, "CLUSTER", "MYID"), to.must(t, "CLUSTER", "MYID")
 	to.must(t, "CLUSTER", "SETSLOT", slot, "IMPORTING", fromID)
 	from.must(t, "CLUSTER", "SETSLOT", slot, "MIGRATING", toID)

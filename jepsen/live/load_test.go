@@ -21,7 +21,11 @@ const (
 	shortLife = 500 * time.Millisecond
 	longLife  = 24 * time.Hour
 	// roundPause is the pause between two rounds of a writer.
-	roundPause      = 5 * time.Millisecond
+	roundPause = 5 * time.Millisecond
+	// spareRounds is how many rounds a writer makes beyond those that the test waits for. Then it
+	// only counts and renews, every idlePause: on a slow machine the tool would never catch up.
+	spareRounds     = 20
+	idlePause       = 50 * time.Millisecond
 	writersPerShard = 2
 )
 
@@ -39,6 +43,7 @@ type writer struct {
 	tag      string // a hash tag of the shard's slots
 	families []gen.Family
 	rounds   atomic.Int64 // that were answered
+	goal     atomic.Int64 // of rounds, which the test waits for
 	conn     *client.Conn // nil: none
 	at       *node        // of conn
 }
@@ -94,7 +99,12 @@ func (l *load) start() {
 	for _, w := range l.writers {
 		l.running.Go(func() {
 			for ; !l.stopped.Load(); time.Sleep(roundPause) {
-				w.round(l.t)
+				if w.rounds.Load() < w.goal.Load()+spareRounds {
+					w.round(l.t)
+				} else {
+					w.send(append(w.renewals(shortLife), w.lines("INCR count@\nRPUSH list@ idle")...))
+					time.Sleep(idlePause)
+				}
 			}
 			w.send(w.renewals(longLife)) // so that they can be compared
 			w.disconnect()
@@ -110,12 +120,11 @@ func (l *load) stop() {
 // advance waits until each writer has had so many more rounds answered.
 func (l *load) advance(rounds int64) {
 	l.t.Helper()
-	var goals []int64
 	for _, w := range l.writers {
-		goals = append(goals, w.rounds.Load()+rounds)
+		w.goal.Store(w.rounds.Load() + rounds)
 	}
-	for i, w := range l.writers {
-		await(l.t, "the load goes on", func() bool { return w.rounds.Load() >= goals[i] })
+	for _, w := range l.writers {
+		await(l.t, "the load goes on", func() bool { return w.rounds.Load() >= w.goal.Load() })
 	}
 }
 

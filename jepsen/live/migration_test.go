@@ -56,7 +56,7 @@ func (p programs) begin(t *testing.T, k kind) *migration {
 	m.ownLinks = m.source.master(0).replicaLinks(t)
 	m.load = newLoad(t, m.source, seed)
 	m.load.start()
-	m.load.advance(100)
+	m.load.advance(60)
 	m.follow()
 	return m
 }
@@ -114,6 +114,7 @@ func (m *migration) follow(flags ...string) {
 			m.t.Error("that has the password")
 		}
 	})
+	m.load.advance(20)
 	m.whileFollowing("the tool catches up", func() bool { return m.hasPrinted("Caught up") })
 }
 

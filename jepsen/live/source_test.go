@@ -28,8 +28,8 @@ const (
 	// patience is how long anything may take, on a slow machine too.
 	patience = 2 * time.Minute
 	password = "s3cret"
-	// backlogBytes is the size of the source's backlog.
-	backlogBytes = 8 << 20
+	// backlog is more than the source writes while a link is broken.
+	backlog = "200mb"
 )
 
 // kind describes a source.
@@ -89,7 +89,7 @@ func (s *source) startNode(t *testing.T) *node {
 	t.Helper()
 	n := &node{dial: proc.Dial}
 	args := []string{"--bind", "127.0.0.1", "--save", "", "--repl-diskless-sync-delay", "0",
-		"--repl-backlog-size", strconv.Itoa(backlogBytes), "--repl-timeout", "600"}
+		"--repl-backlog-size", backlog, "--repl-timeout", "600"}
 	if s.cluster {
 		args = append(args, "--cluster-enabled", "yes", "--cluster-require-full-coverage", "no",
 			"--cluster-allow-replica-migration", "no")
