@@ -57,6 +57,7 @@ const (
 	//   - Requests and waiters with tickets, and the withdrawal of a tunnel (fsm/tickets.go).
 	//   - Commands that join the request of a blocking command (fsm/joined.go).
 	//   - Tunnels (bus.KindTunnel), and their binary messages (shardgroup/forward/codec.go).
+	//   - RESTORE takes the payloads of Redis 8.12 and Valkey 9.2, and zipmaps (rdb.Restore).
 	//   - SORT with patterns that name keys in any slot.
 	//   - A SCAN that comes with a slot goes through the cluster (fsm/command/scan_cluster.go).
 	//   - Waiters for which a stream has nothing count as no work (fsm/waiters_stream.go).

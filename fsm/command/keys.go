@@ -806,6 +806,9 @@ func (r *restorer) read(payload []byte) error {
 	if r.level < boundsLevel { // fields of hashes do not expire there either
 		return rdb.RestoreUnbounded(payload, r)
 	}
+	if r.level < slotmap.LevelThird {
+		return rdb.RestoreAtSecond(payload, r)
+	}
 	return rdb.Restore(payload, r)
 }
 

@@ -2,10 +2,11 @@
 //
 // Writer makes version 10 files that redis-server 7.0 loads and redis-check-rdb accepts. If hash
 // fields expire, which Redis 7.0 does not support, it makes Valkey 9 files. It streams, so a large
-// collection is never held twice. Reader reads those, and the files that redis-server up to 8.8
-// writes, in every encoding of strings, lists, sets, hashes, sorted sets and streams. Values of
-// modules are refused with ErrUnsupported; Read also refuses function libraries. ReadRaw gives
-// whole values, as RESTORE takes them.
+// collection is never held twice. Reader reads those, and the files of Redis up to 8.12 and Valkey
+// up to 9.2, in every encoding of strings, lists, sets, hashes, sorted sets and streams; also newer
+// files, unless they have unknown types. Keys of other types are stepped over, or refused with
+// ErrUnsupported (lacking.go); Read also refuses function libraries. ReadRaw gives whole values, as
+// the RESTORE of a given server takes them (convert.go).
 //
 // The package knows nothing of what is done with keys, nor of Raft: what a snapshot needs beyond
 // keys is stored in auxiliary fields, which other loaders skip.

@@ -2,7 +2,6 @@ package rdb_test
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -56,9 +55,9 @@ func TestFieldTimes(t *testing.T) {
 		checkRefused(t, file[:n], rdb.ErrTruncated, "")
 	}
 	checkRefused(t, timedFile(t, rdb.Version), rdb.ErrCorrupt, "")
-	checkRefused(t, timedFile(t, rdb.VersionValkey+1), rdb.ErrUnsupported, "")
-	older := rdb.NewReader(bytes.NewReader(timedFile(t, rdb.VersionValkey-1)))
-	if err := older.Read(newModel()); !errors.Is(err, rdb.ErrUnsupported) {
-		t.Errorf("a version of nobody: %v", err)
+	checkRefused(t, timedFile(t, rdb.VersionValkey-1), rdb.ErrCorrupt, "") // Redis' type 22
+	newer := rdb.NewReader(bytes.NewReader(timedFile(t, rdb.VersionValkey+1)))
+	if err := newer.Read(newModel()); err != nil {
+		t.Errorf("a newer version: %v", err)
 	}
 }

@@ -58,12 +58,31 @@ func backReference(control int, rest []byte) (n, distance, used int) {
 // appendCopy appends n bytes that begin distance before dst's end. The two may
 // overlap: then they repeat.
 func appendCopy(dst []byte, distance, n int) []byte {
-	if distance >= n {
-		from := len(dst) - distance
-		return append(dst, dst[from:from+n]...)
-	}
-	for range n {
-		dst = append(dst, dst[len(dst)-distance])
+	for from := len(dst) - distance; n > 0; {
+		part := min(n, len(dst)-from) // what repeats doubles with each round
+		dst = append(dst, dst[from:from+part]...)
+		n -= part
 	}
 	return dst
+}
+
+// checkCompressed fails where decompress would, and copies nothing.
+func checkCompressed(in []byte, size int64) error {
+	var out int64
+	for i := 0; i < len(in); {
+		control := int(in[i])
+		i++
+		n, distance, used := control+1, 0, control+1
+		if control >= maxLiterals {
+			n, distance, used = backReference(control, in[i:])
+		}
+		if used == 0 || used > len(in)-i || int64(distance) > out {
+			return corrupt("compressed string: bad reference, or literals beyond its end")
+		}
+		i, out = i+used, out+int64(n)
+	}
+	if out != size {
+		return corrupt("compressed string: %d bytes, not %d", out, size)
+	}
+	return nil
 }

@@ -56,7 +56,7 @@ func DumpFunctions(codes []string) []byte {
 // RestoreFunctions reads what DumpFunctions, Redis or Valkey have made. It returns ErrTooLarge for
 // more than maxCodes libraries, or more than maxBytes of decompressed code in all.
 func RestoreFunctions(payload []byte, maxCodes, maxBytes int) (codes []string, err error) {
-	r, footer, err := openPayload(payload, VersionValkey)
+	r, footer, err := openPayload(payload, newestRedis, newestValkey)
 	if err != nil {
 		return nil, err
 	}
@@ -80,22 +80,33 @@ func RestoreFunctions(payload []byte, maxCodes, maxBytes int) (codes []string, e
 	return codes, nil
 }
 
-// Restore reads a payload and passes its value to h, as a key without a name. It takes all
-// versions that Reader does.
+// Restore reads a payload and passes its value to h, as a key without a name.
 func Restore(payload []byte, h Handler) error {
-	r, footer, err := openPayload(payload, VersionValkey)
+	r, footer, err := openPayload(payload, newestRedis, newestValkey)
 	if err != nil {
 		return err
 	}
 	return r.restore(footer, h)
 }
 
-// RestoreUnbounded is Restore up to versionCommon, but allows strings as long as a file may have.
-func RestoreUnbounded(payload []byte, h Handler) error {
-	r, footer, err := openPayload(payload, versionCommon)
+// RestoreAtSecond is Restore for the versions and encodings that the second level knows.
+func RestoreAtSecond(payload []byte, h Handler) error {
+	r, footer, err := openPayload(payload, newestAtSecond, VersionValkey)
 	if err != nil {
 		return err
 	}
+	r.frozen = true
+	return r.restore(footer, h)
+}
+
+// RestoreUnbounded is RestoreAtSecond up to versionCommon, but allows strings as long as a file may
+// have.
+func RestoreUnbounded(payload []byte, h Handler) error {
+	r, footer, err := openPayload(payload, versionCommon, 0)
+	if err != nil {
+		return err
+	}
+	r.frozen = true
 	r.longest = maxStringBytes
 	return r.restore(footer, h)
 }
@@ -111,16 +122,16 @@ func (r *Reader) restore(footer int, h Handler) error {
 }
 
 // openPayload checks the footer of a payload, and returns a reader of the bytes before it. It
-// refuses versions above newest.
-func openPayload(payload []byte, newest uint16) (r *Reader, footer int, err error) {
+// refuses versions above the given ones of Redis and Valkey.
+func openPayload(payload []byte, redis, valkey uint16) (r *Reader, footer int, err error) {
 	footer = len(payload) - payloadFooterBytes
 	if footer < 0 {
 		return nil, 0, ErrPayload
 	}
 	version := binary.LittleEndian.Uint16(payload[footer:])
 	sum := binary.LittleEndian.Uint64(payload[footer+2:])
-	unknown := version > newestVersion && version < VersionValkey
-	if version > newest || unknown || sum != updateCRC(0, payload[:footer+2]) {
+	known := version <= redis || version >= VersionValkey && version <= valkey
+	if !known || sum != updateCRC(0, payload[:footer+2]) {
 		return nil, 0, ErrPayload
 	}
 	src := newBytesSource(payload[:footer])
@@ -130,6 +141,12 @@ func openPayload(payload []byte, newest uint16) (r *Reader, footer int, err erro
 
 func (r *Reader) payload() error {
 	valueType, err := r.src.byte()
+	for err == nil && !r.frozen && r.isNewerRedis() &&
+		(valueType == opKeyMeta || valueType == opNoEvict) {
+		if err = r.dialectRecord(valueType); err == nil {
+			valueType, err = r.src.byte()
+		}
+	}
 	if err != nil {
 		return err
 	}

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"io"
 	"math"
-
-	"github.com/redoubtdb/redoubt/resp/long"
 )
 
 // A program that loads keys from a file into a server need not decode values: a value's bytes in
@@ -27,12 +25,14 @@ type RawHandler interface {
 type Value struct {
 	Key
 	Usage
-	Payload []byte // as DUMP gives it; nil if it exceeds the limit of ReadRaw
+	Payload []byte // as DUMP gives it; nil if it is too large, or Reader.For has no form for it
 	Encoded []byte // as the file has it; nil if that exceeds the limit
 
 	Elements int64 // how many a Handler would receive
 	Expanded int64 // their bytes, without compression
 	LastMs   int64 // when the key expires, or its last field; math.MaxInt64: never
+
+	FieldsMs int64 // when the last of a hash's fields expires that do; 0: none does
 
 	Offset int64 // of the value in the file
 	Size   int64 // of the value in the file
@@ -51,6 +51,7 @@ func unknownUsage() Usage { return Usage{Idle: -1, Frequency: -1} }
 type valueFormat struct {
 	version int
 	kind    byte
+	fields  [][]byte // of its template
 }
 
 // rawReader is the part of a Reader that gives whole values.
@@ -66,6 +67,9 @@ type rawReader struct {
 // than its keys, that is an error after the last key.
 func (r *Reader) ReadRaw(h RawHandler, limit int) error {
 	r.h, r.raw = nopHandler{}, &rawReader{h: h, limit: limit}
+	if r.mends = true; r.Elements != nil {
+		r.h = r.Elements
+	}
 	if err := r.read(); err != nil || r.head {
 		return err
 	}
@@ -112,37 +116,30 @@ func (r *Reader) function() (err error) {
 func (r *Reader) rawKey(k Key, usage Usage, valueType byte) error {
 	raw := r.raw
 	v := Value{Key: k, Usage: usage, Offset: r.src.offset()}
-	v.format = valueFormat{r.version, valueType}
-	newer := valueType >= typeHashMeta
-	var all collected
-	if newer {
-		all.limit, r.h = raw.limit, &all
-	}
 	r.src.beginCopy(append(raw.payload[:0], valueType), raw.limit, r.Overflow)
 	if err := r.whole(k, valueType); err != nil {
 		return err
 	}
-	r.h = nopHandler{}
-	v.Size = r.src.offset() - v.Offset
-	v.Elements, v.Expanded = r.elements, r.expanded
-	v.LastMs = min(r.lastMs, cmp.Or(k.ExpireMs, math.MaxInt64))
 	payload, whole := r.src.endCopy()
 	if err := r.src.copied.err; err != nil {
 		return fromHandler(err)
 	}
+	if r.elements == 0 || r.lacks != "" {
+		return r.leaveOut(v)
+	}
+	v.format = valueFormat{r.version, valueType, r.fields}
+	v.Size = r.src.offset() - v.Offset
+	v.Elements, v.Expanded, v.FieldsMs = r.elements, r.expanded, r.fieldsMs
+	v.LastMs = min(r.lastMs, cmp.Or(k.ExpireMs, math.MaxInt64))
 	if whole {
 		v.Encoded = payload[1:]
-	}
-	switch {
-	case whole && newer && !all.over:
-		v.Payload = all.dump(k.Kind)
-	case whole && !newer:
-		version := uint16(min(r.version, versionCommon))
-		if valueType == typeHashTimed {
-			version = VersionValkey
+		var err error
+		if r.For.takes(v.format) && !r.mended {
+			payload = seal(payload, r.For.version(v.format))
+			v.Payload = payload
+		} else if v.Payload, err = convert(v, r.For, raw.limit); err != nil {
+			return err
 		}
-		payload = seal(payload, version)
-		v.Payload = payload
 	}
 	if cap(payload) <= maxKeptBytes {
 		raw.payload = payload
@@ -150,44 +147,30 @@ func (r *Reader) rawKey(k Key, usage Usage, valueType byte) error {
 	return fromHandler(raw.h.Value(v))
 }
 
-// ReadElements passes to h the elements of v, which ReadRaw has read from file.
-func ReadElements(file io.ReaderAt, v Value, h Handler) error {
-	r := NewReader(io.NewSectionReader(file, v.Offset, v.Size))
-	r.src.base, r.version, r.h = v.Offset, v.format.version, h
-	return r.located(r.whole(v.Key, v.format.kind))
-}
-
-// collected gathers the elements of a value whose encoding is too new for RESTORE.
-type collected struct {
-	nopHandler
-	elements []Element
-	timed    bool // some of them expire
-	limit    int  // how many more bytes may be gathered
-	over     bool // the limit was exceeded
-}
-
-func (c *collected) Element(e Element) error {
-	c.limit -= len(e.A) + len(e.B)
-	if c.over = c.over || c.limit < 0; c.over {
-		c.elements = nil
+// leaveOut ends a value that we lack, or an empty collection. Old versions of Redis could write
+// those, and Redis skips them too.
+func (r *Reader) leaveOut(v Value) error {
+	if r.Overflow != nil {
+		r.Overflow.Reset()
+	}
+	if r.lacks == "" {
 		return nil
 	}
-	c.timed = c.timed || e.Expire != 0
-	e.A, e.B = long.Append(e.A[:0:0], e.A), long.Append(e.B[:0:0], e.B)
-	c.elements = append(c.elements, e)
-	return nil
+	return r.lack(Lacking{v.DB, v.Name, r.lacks, v.Offset})
 }
 
-// dump encodes the elements as a payload that RESTORE accepts.
-func (c *collected) dump(k Kind) []byte {
-	if c.timed {
-		k = TimedHash
+// ReadElements passes to h the elements of v, which ReadRaw has read from file.
+func ReadElements(file io.ReaderAt, v Value, h Handler) error {
+	return v.read(newSource(io.NewSectionReader(file, v.Offset, v.Size)), h)
+}
+
+func (v Value) read(src *source, h Handler) error {
+	src.base = v.Offset
+	r := &Reader{
+		src: src, h: h, version: v.format.version, fields: v.format.fields,
+		longest: maxStringBytes, mends: true,
 	}
-	return Dump(k, len(c.elements), func(put func(Element)) {
-		for _, e := range c.elements {
-			put(e)
-		}
-	})
+	return r.located(r.whole(v.Key, v.format.kind))
 }
 
 // nopHandler is a Handler that ignores everything.

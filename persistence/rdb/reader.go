@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"io"
-	"strconv"
 )
 
 // Handler receives the contents of a file, in order. Slices are valid until the method returns. An
@@ -45,7 +44,26 @@ type Element struct {
 type Reader struct {
 	// Overflow, if set, receives the bytes of each value that exceeds the limit of ReadRaw, before
 	// the handler gets its key. For ReadElements they are a file with the value at Offset 0.
-	Overflow io.Writer
+	// Reset drops those of a value that the handler will not get.
+	Overflow interface {
+		io.Writer
+		Reset()
+	}
+	// Skip, if set, is told of each key of a type that Redoubt lacks, and the reading goes on.
+	// Otherwise such a key is an ErrUnsupported.
+	Skip func(Lacking) error
+	// Elements, if set, receives the elements of each collection before the handler of ReadRaw gets
+	// its key. It may also see values that the handler does not get.
+	Elements Handler
+	// For is the server that ReadRaw makes payloads for.
+	For Server
+
+	frozen    bool               // it reads a payload as the second level does, to which nothing may be added
+	mends     bool               // it reads a foreign file, and corrects what Redis' own loader overlooks
+	mended    bool               // it has done so in the value at hand
+	lacks     string             // the type of the value at hand, if that turns out to be one that we lack
+	templates map[int64][][]byte // the fields of hashes, by id
+	fields    [][]byte           // of the template at hand
 
 	head bool // other data follow the file
 	src  *source
@@ -59,6 +77,7 @@ type Reader struct {
 	elements int64 // of the key at hand
 	expanded int64 // bytes of those elements
 	lastMs   int64 // when the last of them expires
+	fieldsMs int64 // the same, of those that do; 0: none
 	longest  int64 // the longest string allowed, in bytes
 
 	name, a, b, blob, packed []byte // kept from key to key
@@ -87,7 +106,7 @@ func (r *Reader) Rest() io.Reader {
 // Read reads the file to its end and passes its contents to h. A problem with the file is returned
 // as an *Error; h has then seen part of the file, possibly including damaged data.
 func (r *Reader) Read(h Handler) error {
-	r.h = h
+	r.h, r.mends = h, r.Skip != nil
 	return r.read()
 }
 
@@ -139,29 +158,6 @@ func fromHandler(err error) error {
 	return &handlerError{err}
 }
 
-func (r *Reader) header() error {
-	b, err := r.src.take(headerBytes)
-	if err != nil {
-		return err
-	}
-	oldest, newest := 1, newestVersion
-	digits, ok := bytes.CutPrefix(b, []byte(magicRedis))
-	if !ok {
-		oldest, newest = VersionValkey, VersionValkey
-		if digits, ok = bytes.CutPrefix(b, []byte(magicValkey)); !ok {
-			return corrupt("no dump file: it begins with %q", b)
-		}
-	}
-	r.version, err = strconv.Atoi(string(digits))
-	if err != nil || r.version < oldest {
-		return corrupt("version %q", digits)
-	}
-	if r.version > newest {
-		return unsupported("version %d", r.version)
-	}
-	return nil
-}
-
 // footer compares the checksum. Zero means that the writer made none.
 func (r *Reader) footer() error {
 	want := r.src.checksum()
@@ -194,11 +190,11 @@ func (r *Reader) record() (more bool, err error) {
 		return true, r.aux()
 	case opExpireMs:
 		ms, err := r.src.uint64()
-		r.expireMs = int64(ms)
+		r.expireMs = r.expiry(int64(ms))
 		return true, err
 	case opExpireSecond:
 		s, err := r.src.uint32()
-		r.expireMs = int64(int32(s)) * 1000
+		r.expireMs = r.expiry(int64(int32(s)) * 1000)
 		return true, err
 	case opFreq:
 		n, err := r.src.byte()
@@ -217,7 +213,45 @@ func (r *Reader) record() (more bool, err error) {
 	case opModuleAux:
 		return true, r.skipModuleAux()
 	}
+	if op >= firstOpcode {
+		return true, r.dialectRecord(op)
+	}
 	return true, r.key(op)
+}
+
+// expiry returns a key's ExpireMs for a time in the file, where -1 means never, and 0 long ago.
+func (r *Reader) expiry(ms int64) int64 {
+	switch {
+	case !r.mends || ms > 0:
+		return ms
+	case ms == noExpire:
+		return 0
+	}
+	return 1
+}
+
+// isNewerRedis reports whether the version is one of Redis since Valkey went its own way.
+func (r *Reader) isNewerRedis() bool {
+	return r.version > versionCommon && r.version < VersionValkey
+}
+
+// dialectRecord reads a record whose opcode means one thing to Redis, and another to Valkey.
+func (r *Reader) dialectRecord(op byte) error {
+	switch redis := r.isNewerRedis(); {
+	case r.version <= versionCommon:
+		return corrupt("type %d", op)
+	case redis && op == opNoEvict:
+		return nil
+	case redis && op == opTemplate:
+		return r.template()
+	case redis && op == opKeyMeta:
+		return r.skipKeyMeta()
+	case op == opKeyMeta:
+		return r.skipSlotImport()
+	case op == opTemplate:
+		return unsupported("a command amid the keys, which only a replica of Valkey is sent")
+	}
+	return unsupported("record %d of version %d", op, r.version)
 }
 
 func (r *Reader) skipCounts(n int) error {
@@ -227,34 +261,6 @@ func (r *Reader) skipCounts(n int) error {
 		}
 	}
 	return nil
-}
-
-// skipModuleAux skips what a module keeps besides keys: its id, and parts.
-func (r *Reader) skipModuleAux() error {
-	if _, _, err := r.src.length(); err != nil {
-		return err
-	}
-	for {
-		part, err := r.src.count()
-		if err != nil || part == moduleEnd {
-			return err
-		}
-		switch part {
-		case moduleSigned, moduleUnsigned:
-			_, _, err = r.src.length()
-		case moduleFloat:
-			_, err = r.src.uint32()
-		case moduleDouble:
-			_, err = r.src.uint64()
-		case moduleString:
-			r.blob, err = r.string(r.blob)
-		default:
-			err = corrupt("part %d of a module's data", part)
-		}
-		if err != nil {
-			return err
-		}
-	}
 }
 
 func (r *Reader) resize() error {

@@ -124,6 +124,10 @@ func (s *source) take(n int) ([]byte, error) {
 }
 
 func (s *source) byte() (byte, error) {
+	if s.pos < s.end {
+		s.pos++
+		return s.buf[s.pos-1], nil
+	}
 	b, err := s.take(1)
 	if err != nil {
 		return 0, err
@@ -164,6 +168,19 @@ func (s *source) appendBytes(dst []byte, n uint64) ([]byte, error) {
 		n -= uint64(part)
 	}
 	return dst, nil
+}
+
+// skip passes the next n bytes.
+func (s *source) skip(n uint64) error {
+	for n > 0 {
+		if err := s.need(1); err != nil {
+			return err
+		}
+		part := min(n, uint64(s.end-s.pos))
+		s.pos += int(part)
+		n -= part
+	}
+	return nil
 }
 
 // length reads a length. If encoded is true, n is a string's encoding instead.

@@ -58,6 +58,9 @@ func (r *Reader) stream(k Key, valueType byte) error {
 			head[i] = s.length()
 		}
 	}
+	if r.mends && head[0] != s.live { // Redis 5.0 could count wrongly, and no loader minds
+		head[0], r.mended = s.live, true
+	}
 	s.emit(layout.StreamHead, nil, head[:]...)
 	s.times(head[layout.StreamNumbers-1], s.group)
 	if valueType >= typeStream4 {
@@ -87,6 +90,7 @@ func (s *streamReader) skipProducers() {
 type streamReader struct {
 	*Reader
 	valueType byte
+	live      uint64 // entries, as the nodes so far say; counted only if the Reader mends
 	err       error
 	part      [layout.StreamPartBytes]byte
 }
@@ -101,7 +105,30 @@ func (s *streamReader) node() {
 	}
 	ms, seq := binary.BigEndian.Uint64(s.a), binary.BigEndian.Uint64(s.a[8:])
 	s.fail(s.readText())
+	if s.mends && s.err == nil {
+		s.countEntries()
+	}
 	s.emit(layout.StreamNode, padLengths(s.a), ms, seq)
+}
+
+// countEntries adds the first number of the node in s.a.
+func (s *streamReader) countEntries() {
+	list, err := newListpack(s.a)
+	node := nodeReader{list, err}
+	s.live += uint64(node.number())
+	s.fail(node.err)
+}
+
+// skipGivenBack skips the ids of a group's pending entries that have no consumer.
+func (s *streamReader) skipGivenBack() (n uint64) {
+	if n = s.length(); n == 0 || s.err != nil {
+		return 0
+	}
+	if s.lacks = givenBack; s.raw == nil { // the Handler has a part of the value already
+		s.err = unsupported(givenBack)
+	}
+	s.times(n, func() { s.id() })
+	return n
 }
 
 func (s *streamReader) group() {
@@ -118,8 +145,8 @@ func (s *streamReader) group() {
 		s.emit(layout.StreamPending, nil, ms, seq, s.fixed(), s.length())
 	})
 	s.times(s.count(layout.StreamConsumers), func() { pending -= s.consumer() })
-	if s.valueType == typeStream5 && s.length() != 0 && s.err == nil {
-		s.err = unsupported("entry of a stream that XNACK has given back")
+	if s.valueType == typeStream5 {
+		pending -= s.skipGivenBack()
 	}
 	if s.err == nil && pending != 0 {
 		s.err = corrupt("pending entries of a stream without a consumer")

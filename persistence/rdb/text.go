@@ -31,28 +31,42 @@ func (r *Reader) string(dst []byte) ([]byte, error) {
 
 // skipString passes a string without decompressing it: no Handler could bound that work.
 func (r *Reader) skipString() error {
+	_, err := r.passString(false)
+	return err
+}
+
+// passString passes a string and returns its length. If check is set, damage to a compressed one is
+// an error.
+func (r *Reader) passString(check bool) (size int64, err error) {
 	n, encoded, err := r.src.length()
 	switch {
 	case err != nil:
-		return err
+		return 0, err
 	case encoded && n != encodedCompressed:
-		_, err = r.integer(nil, n)
-		return err
+		text, err := r.integer(r.digits[0][:0], n)
+		return int64(len(text)), err
 	case encoded:
 		packed, err := r.src.count()
 		if err == nil {
-			_, err = r.src.count() // the size when decompressed
+			size, err = r.src.count()
 		}
 		if err != nil {
-			return err
+			return 0, err
 		}
 		n = uint64(packed)
+	default:
+		size = int64(n)
 	}
 	if n > uint64(r.longest) {
-		return corrupt("string of %d bytes", n)
+		return 0, corrupt("string of %d bytes", n)
 	}
-	r.packed, err = r.src.appendBytes(r.packed[:0], n)
-	return err
+	if !encoded || !check {
+		return size, r.src.skip(n)
+	}
+	if r.packed, err = r.src.appendBytes(r.packed[:0], n); err != nil {
+		return 0, err
+	}
+	return size, checkCompressed(r.packed, size)
 }
 
 // integer reads a string that is a number, of 1, 2 or 4 bytes.

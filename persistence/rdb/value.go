@@ -12,14 +12,9 @@ import (
 // key reads a key and its value.
 func (r *Reader) key(valueType byte) (err error) {
 	r.shrink()
-	kind, err := r.kindOf(valueType)
-	if err != nil {
-		if valueType < firstOpcode && errors.Is(err, ErrUnsupported) {
-			if name, unread := r.string(nil); unread == nil {
-				return r.nameUnsupported(name, err)
-			}
-		}
-		return err
+	kind, unknown := r.kindOf(valueType)
+	if errors.Is(unknown, ErrCorrupt) {
+		return unknown
 	}
 	if r.name, err = r.string(r.name); err != nil {
 		return err
@@ -27,10 +22,13 @@ func (r *Reader) key(valueType byte) (err error) {
 	k := Key{DB: r.db, Kind: kind, Name: r.name, ExpireMs: r.expireMs}
 	usage := r.usage
 	r.expireMs, r.usage = 0, unknownUsage()
-	if r.raw != nil {
-		return r.nameUnsupported(k.Name, r.rawKey(k, usage, valueType))
+	if unknown != nil {
+		return r.lackingKey(valueType)
 	}
-	return r.whole(k, valueType)
+	if r.raw != nil {
+		return r.rawKey(k, usage, valueType)
+	}
+	return r.nameUnsupported(k.Name, r.whole(k, valueType))
 }
 
 // nameUnsupported adds the key to an ErrUnsupported, so that the user can delete it at the source.
@@ -43,11 +41,12 @@ func (r *Reader) nameUnsupported(key []byte, err error) error {
 
 // whole reads the value of a key to its end.
 func (r *Reader) whole(k Key, valueType byte) error {
-	r.elements, r.expanded, r.lastMs = 0, 0, 0
+	r.elements, r.expanded, r.lastMs, r.fieldsMs = 0, 0, 0, 0
+	r.mended, r.lacks = false, ""
 	if err := r.value(k, valueType); err != nil {
 		return err
 	}
-	if r.elements == 0 {
+	if r.elements == 0 && r.raw == nil {
 		return corrupt("empty %s", k.Kind)
 	}
 	return fromHandler(r.h.EndKey())
@@ -55,13 +54,14 @@ func (r *Reader) whole(k Key, valueType byte) error {
 
 // kindOf returns the data type that a value's type is an encoding of.
 func (r *Reader) kindOf(valueType byte) (Kind, error) {
-	newer := r.version > versionCommon && r.version < VersionValkey
+	newer := r.isNewerRedis()
 	switch valueType {
 	case typeHashTimed:
-		if newer {
-			return 0, unsupported("type %d, of a release candidate of Redis 7.4", valueType)
+		if r.version >= VersionValkey || newer && !r.frozen {
+			return Hash, nil
 		}
-		if r.version >= VersionValkey {
+	case typeHashPackEarly, typeTemplatePack, typeTemplatePackRef, typeTemplate, typeTemplateRef:
+		if newer && !r.frozen {
 			return Hash, nil
 		}
 	case typeHashMeta, typeHashPackMeta:
@@ -87,10 +87,12 @@ func (r *Reader) kindOf(valueType byte) (Kind, error) {
 	case typeStream, typeStream2, typeStream3:
 		return Stream, nil
 	case typeZipmap:
-		return 0, unsupported("zipmap, the hash encoding of Redis before 2.6")
+		if !r.frozen {
+			return Hash, nil
+		}
 	}
-	if newer {
-		return 0, unsupported("type %d, of Redis 8", valueType)
+	if r.version > versionCommon {
+		return 0, unsupported("type %d", valueType)
 	}
 	return 0, corrupt("type %d", valueType)
 }
@@ -100,13 +102,20 @@ func (r *Reader) value(k Key, valueType byte) error {
 	switch valueType {
 	case typeString:
 		return r.stringValue(k)
-	case typeList, typeSet, typeHash, typeHashTimed, typeZSet, typeZSetText:
+	case typeList, typeSet, typeHash, typeZSet, typeZSetText:
 		return r.plain(k, valueType)
+	case typeHashTimed:
+		if r.isNewerRedis() {
+			return r.hashMeta(k, valueType)
+		}
+		return r.plain(k, valueType)
+	case typeTemplatePack, typeTemplatePackRef, typeTemplate, typeTemplateRef:
+		return r.templateHash(k, valueType)
 	case typeQuicklist, typeQuicklist2:
 		return r.quicklist(k, valueType == typeQuicklist2)
 	case typeStream, typeStream2, typeStream3, typeStream4, typeStream5:
 		return r.stream(k, valueType)
-	case typeHashMeta, typeHashPackMeta:
+	case typeHashMeta, typeHashPackMeta, typeHashPackEarly:
 		return r.hashMeta(k, valueType)
 	}
 	b, err := r.string(r.blob)
@@ -133,6 +142,8 @@ func (r *Reader) value(k Key, valueType byte) error {
 func unpack(valueType byte, b []byte) (p packed, size int, err error) {
 	const unknown = math.MaxUint16
 	switch valueType {
+	case typeZipmap:
+		p, err = newZipmap(b)
 	case typeSetIntset:
 		p, err = newIntset(b)
 		if err == nil {
@@ -158,6 +169,11 @@ func unpack(valueType byte, b []byte) (p packed, size int, err error) {
 }
 
 func (r *Reader) stringValue(k Key) (err error) {
+	if r.raw != nil { // nobody wants its content
+		r.elements, r.lastMs = 1, math.MaxInt64
+		r.expanded, err = r.passString(true)
+		return err
+	}
 	if err := fromHandler(r.h.BeginKey(k)); err != nil {
 		return err
 	}
@@ -209,15 +225,17 @@ func (r *Reader) plain(k Key, valueType byte) (err error) {
 // earliest expiry time. In the hash table encoding each field has its offset from that time plus
 // one, or 0 if it does not expire. In a listpack each field has its absolute time as a third
 // element.
-func (r *Reader) hashMeta(k Key, valueType byte) error {
-	first, err := r.src.uint64()
-	if err != nil {
-		return err
+func (r *Reader) hashMeta(k Key, valueType byte) (err error) {
+	first := uint64(1) // the release candidates have absolute times
+	if valueType >= typeHashMeta {
+		if first, err = r.src.uint64(); err != nil {
+			return err
+		}
 	}
 	if err := fromHandler(r.h.BeginKey(k)); err != nil {
 		return err
 	}
-	if valueType == typeHashPackMeta {
+	if valueType == typeHashPackMeta || valueType == typeHashPackEarly {
 		return r.packedMeta()
 	}
 	n, err := r.src.count()
@@ -244,11 +262,8 @@ func (r *Reader) hashMeta(k Key, valueType byte) error {
 	return err
 }
 
-func (r *Reader) packedMeta() (err error) {
-	if r.blob, err = r.string(r.blob); err != nil {
-		return err
-	}
-	p, err := newListpack(r.blob)
+func (r *Reader) packedMeta() error {
+	p, err := r.listpack()
 	if err != nil {
 		return err
 	}
@@ -382,6 +397,7 @@ func (r *Reader) emit(e Element) error {
 		return corrupt("a field expires at %d", e.Expire)
 	}
 	r.elements++
+	r.fieldsMs = max(r.fieldsMs, e.Expire)
 	r.lastMs = max(r.lastMs, cmp.Or(e.Expire, math.MaxInt64))
 	r.expanded += int64(len(e.A) + len(e.B))
 	return fromHandler(r.h.Element(e))

@@ -68,6 +68,9 @@ type Counts struct {
 // Load reads r once, and returns when the cluster has all its keys.
 func (t *Cluster) Load(ctx context.Context, r *rdb.Reader, o Options) error {
 	o.Counts, o.Limits = cmp.Or(o.Counts, &Counts{}), cmp.Or(o.Limits, &DefaultLimits)
+	if o.File != nil && rdb.IsCompressed(o.File) {
+		o.File = nil
+	}
 	l := &loader{Options: o, large: make(chan largeValue)}
 	p := t.NewPipelines(ctx, l.restored)
 	l.pipelines = p
@@ -86,7 +89,7 @@ func (t *Cluster) Load(ctx context.Context, r *rdb.Reader, o Options) error {
 		r.Overflow = &l.spool
 	}
 	err := r.ReadRaw(l, o.Limits.Stream)
-	l.spool.take().release()
+	l.spool.Reset()
 	close(l.large)
 	return p.Wait(err)
 }
@@ -127,6 +130,9 @@ func (s *spool) Write(b []byte) (n int, err error) {
 	}
 	return s.file.Write(b)
 }
+
+// Reset drops the value.
+func (s *spool) Reset() { s.take().release() }
 
 // take hands the file over, if there is one.
 func (s *spool) take() (v largeValue) {
