@@ -58,10 +58,11 @@ type Reader struct {
 	// For is the server that ReadRaw makes payloads for.
 	For Server
 
-	frozen    bool               // it reads a payload as the second level does, to which nothing may be added
-	mends     bool               // it reads a foreign file, and corrects what Redis' own loader overlooks
-	mended    bool               // it has done so in the value at hand
-	lacks     string             // the type of the value at hand, if that turns out to be one that we lack
+	frozen bool   // it reads a payload as the second level does, to which nothing may be added
+	mends  bool   // it reads a foreign file, and corrects what Redis' own loader overlooks
+	mended bool   // it has done so in the value at hand
+	lacks  string // the type of the value at hand, if that turns out to be one that we lack
+
 	templates map[int64][][]byte // the fields of hashes, by id
 	fields    [][]byte           // of the template at hand
 

@@ -70,7 +70,7 @@ func (c *comparePass) payloadBytes() int {
 func (*comparePass) Function([]byte) error { return nil }
 
 func (c *comparePass) Value(v rdb.Value) error {
-	if c.leavesOut(v) {
+	if c.leavesOut(v) || c.refused[v.Offset] {
 		return c.pipelines.Err()
 	}
 	if c.isExpired(v) { // it was not sent

@@ -180,6 +180,9 @@ func (j *job) importAll(ctx context.Context, functions []string, named bool) err
 		}
 		functions = union(functions, im.functions)
 	}
+	if err := j.endCheck(ctx, found); err != nil {
+		return fmt.Errorf("nothing was loaded: %w", err)
+	}
 	if err := j.loadFunctions(ctx, functions); err != nil {
 		return fmt.Errorf("nothing was loaded: %w", err)
 	}
@@ -238,7 +241,7 @@ func (im *importer) report(libraries int) {
 	fmt.Printf("Loaded %d of %d keys in %v%s\n", im.counts.Loaded.Load(), im.found, took, counts(
 		count{im.counts.Kept.Load(), "keys there already"},
 		count{im.counts.Expired.Load(), "expired keys"},
-		count{im.leftOut.Load(), "keys of other slots"},
+		count{im.leftOut.Load(), "keys of other slots"}, count{im.unsupported, "unsupported keys"},
 		count{int64(libraries), "libraries of functions"}))
 }
 

@@ -4,8 +4,8 @@
 //
 // The first pass writes nothing: it finds damage, what the cluster could not take, and keys that
 // the cluster has already. Any of these ends the command there, unless the user has said what to do
-// (--replace, --keep, --salvage). All files get the first pass before any gets the second. They are
-// not compared with each other: a key that two of them have is found by the second pass.
+// (--replace, --keep, --salvage). All files get the first pass before any gets the second. It also
+// finds keys that cannot be loaded, and those that two files have (unfit.go).
 //
 // The second pass sends the keys, with package target. A key is there whole, or not at all,
 // whatever ends the command.
@@ -115,6 +115,9 @@ type importer struct {
 	found     int64    // unexpired keys that the first pass found
 	damage    error    // the damage that the first pass found, with --salvage
 
+	unsupported int64          // keys that cannot be loaded
+	refused     map[int64]bool // those of them that a reader does not skip by itself, by their offsets
+
 	counts  target.Counts
 	leftOut atomic.Int64
 }
@@ -123,7 +126,8 @@ type importer struct {
 func (j *job) add(file *io.SectionReader, name string, slots []slotmap.Range) *importer {
 	im := &importer{
 		job: j, file: file, name: name, slots: slots, before: j.size, began: time.Now(),
-		limits: target.DefaultLimits,
+		refused: map[int64]bool{},
+		limits:  target.DefaultLimits,
 	}
 	j.files, j.size = append(j.files, im), j.size+file.Size()
 	return im
@@ -139,6 +143,8 @@ type findings struct {
 	empty  bool     // the cluster has no keys at all
 	busy   keyCount // keys that the cluster has already
 	lastDB int
+	unfit  map[string]unfit         // by type
+	names  twins                    // of the keys, if one that stands twice is an error
 	memory [slotmap.SlotCount]int64 // the least that the keys of each slot will take, in bytes
 }
 
@@ -153,7 +159,7 @@ func (j *job) beginCheck(ctx context.Context) (*findings, error) {
 	if err := j.target.Serves(ctx, slots); err != nil {
 		return nil, err
 	}
-	return &findings{empty: j.target.IsEmpty(ctx)}, nil
+	return &findings{empty: j.target.IsEmpty(ctx), unfit: map[string]unfit{}}, nil
 }
 
 // check is the first pass.
@@ -180,6 +186,12 @@ type checkPass struct {
 	*importer
 	*findings
 	asking
+	elements elementCheck
+}
+
+func (c *checkPass) start(ctx context.Context, p *target.Pipelines, r *rdb.Reader) {
+	c.asking.start(ctx, p, r)
+	r.Skip, r.Elements = c.lacks, &c.elements
 }
 
 func (*checkPass) payloadBytes() int { return 0 }
@@ -192,6 +204,15 @@ func (c *checkPass) Function(code []byte) error {
 func (c *checkPass) Value(v rdb.Value) error {
 	if c.leavesOut(v) || c.isExpired(v) {
 		return c.pipelines.Err()
+	}
+	if problem, err := c.problem(&v); err != nil {
+		return err
+	} else if problem != "" {
+		c.refused[v.Offset] = true
+		return c.lacks(rdb.Lacking{DB: v.DB, Name: v.Name, Type: problem, Offset: v.Offset})
+	}
+	if !c.replace && !c.keep {
+		c.names.add(nameHash(&v))
 	}
 	c.found++
 	c.memory[slotmap.KeySlot(v.Name)] += leastMemory(v)
@@ -225,6 +246,7 @@ func (im *importer) load(ctx context.Context) error {
 // wants reports whether a key is to be loaded, and counts it otherwise.
 func (im *importer) wants(v *rdb.Value) bool {
 	switch {
+	case im.refused[v.Offset]:
 	case im.leavesOut(*v):
 		im.leftOut.Add(1)
 	case im.isExpired(*v):

@@ -14,21 +14,24 @@ func (im *importer) pass(
 ) error {
 	defer im.progress.End()
 	p := im.target.NewPipelines(ctx, answered)
-	h.start(ctx, p)
-	return p.Wait(im.reader(doing).ReadRaw(h, h.payloadBytes()))
+	r := im.reader(doing)
+	h.start(ctx, p, r)
+	return p.Wait(r.ReadRaw(h, h.payloadBytes()))
 }
 
 // reader returns a reader of the file that shows its progress.
 func (im *importer) reader(doing string) *rdb.Reader {
 	file := io.NewSectionReader(im.file, 0, im.file.Size())
-	return rdb.NewReader(&shown{file, im.job, doing, im.before})
+	r := rdb.NewReader(&shown{file, im.job, doing, im.before})
+	r.Skip = func(rdb.Lacking) error { return nil } // the first pass has told of them
+	return r
 }
 
 // passHandler turns the contents of the file into questions to the cluster.
 type passHandler interface {
 	rdb.RawHandler
 	payloadBytes() int // the longest payload that it has a use for: each costs a copy and a checksum
-	start(context.Context, *target.Pipelines)
+	start(context.Context, *target.Pipelines, *rdb.Reader)
 }
 
 // asking is the part of a passHandler that is the same for all.
@@ -37,7 +40,9 @@ type asking struct {
 	pipelines *target.Pipelines
 }
 
-func (a *asking) start(ctx context.Context, p *target.Pipelines) { a.ctx, a.pipelines = ctx, p }
+func (a *asking) start(ctx context.Context, p *target.Pipelines, _ *rdb.Reader) {
+	a.ctx, a.pipelines = ctx, p
+}
 
 // shown shows how much of a job's files was read.
 type shown struct {

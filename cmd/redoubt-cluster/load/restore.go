@@ -21,7 +21,7 @@ func RestoreCommand() *cli.Command {
 	r := &restore{}
 	return &cli.Command{
 		Name:      "restore",
-		Usage:     "load a backup into a cluster of any shape",
+		Usage:     "load a backup into a cluster of any shape, or into Redis",
 		ArgsUsage: "DIRECTORY | FILE.tar | -",
 		Description: `Loads the keys, functions and users of a backup, and then compares each key with
 it. Nothing is written if a file is missing or changed, if the cluster lacks slots,
@@ -170,6 +170,10 @@ func (r *restore) check(ctx context.Context) error {
 			return err
 		}
 		keys += im.found
+	}
+	found.names.reset() // the files of a backup have different slots
+	if len(found.unfit) > 0 {
+		return fmt.Errorf("the backup has keys that cannot be loaded there:%s", found.unfitText())
 	}
 	if err := found.refusal("the backup's", keys); err != nil {
 		return err

@@ -44,6 +44,9 @@ func leastMemory(v rdb.Value) int64 {
 // checkRoom returns an error if the keys cannot fit below the maxmemory of some master. It passes
 // over a master that does not tell, and a standalone port, which does not tell who has which slots.
 func (j *job) checkRoom(ctx context.Context, found *findings) error {
+	if j.target.IsRedis() { // the estimate is one of Redoubt's memory
+		return nil
+	}
 	needs := map[string]int64{}
 	for slot := range slotmap.SlotsOf(target.AllSlots) {
 		if found.memory[slot] > 0 {

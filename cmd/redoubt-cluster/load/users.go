@@ -47,7 +47,50 @@ func (j *job) planUsers(ctx context.Context, users []*slotmap.User) (*userPlan, 
 			present[u.Name] = u.Rules
 		}
 	}
-	return j.decideUsers(users, present)
+	p, err := j.decideUsers(users, present)
+	if err != nil || !j.target.IsRedis() || len(p.load) == 0 {
+		return p, err
+	}
+	p.notes = append(p.notes, "Redis keeps users only until it restarts: "+
+		"send each node ACL SAVE or CONFIG REWRITE")
+	return p, j.dropUnknownCommands(ctx, p)
+}
+
+// dropUnknownCommands takes the rules about commands that Redis lacks out of a plan. It would
+// refuse them, and they can neither give nor take a right there.
+func (j *job) dropUnknownCommands(ctx context.Context, p *userPlan) error {
+	for i, u := range p.load {
+		rules := strings.Split(u.Rules, " ")
+		for k, rule := range rules {
+			bare := strings.TrimSuffix(strings.TrimPrefix(rule, "("), ")")
+			if len(bare) < 2 || bare[0] != '+' && bare[0] != '-' || bare[1] == '@' {
+				continue
+			}
+			known, err := j.hasCommand(ctx, bare[1:])
+			if err != nil {
+				return err
+			}
+			if !known {
+				rules[k] = strings.Replace(rule, bare, "", 1)
+			}
+		}
+		rules = slices.DeleteFunc(rules, func(rule string) bool { return rule == "" })
+		p.load[i] = &slotmap.User{Name: u.Name, Rules: strings.Join(rules, " ")}
+	}
+	return nil
+}
+
+// hasCommand reports whether the target knows the command of a rule. What follows a "|" is a
+// subcommand if the command has any, and otherwise its first argument.
+func (j *job) hasCommand(ctx context.Context, name string) (bool, error) {
+	const subcommands = 9 // their place in the answer
+	parent, _, _ := strings.Cut(name, "|")
+	reply, err := j.target.Ask(ctx, "COMMAND", "INFO", name, parent)
+	if err != nil || len(reply.Array()) != 2 {
+		return true, err
+	}
+	own, parents := reply.Array()[0].Array(), reply.Array()[1].Array()
+	return len(own) > 0 || len(parents) > subcommands && len(parents[subcommands].Array()) == 0, nil
 }
 
 // decideUsers is planUsers for the rules of the present users, by their names.
@@ -143,7 +186,7 @@ const noRights = "resetpass resetkeys resetchannels clearselectors nocommands "
 func (j *job) loadUsers(ctx context.Context, p *userPlan) error {
 	for _, u := range p.load {
 		words := append([]string{"ACL", "SETUSER", u.Name}, strings.Split(noRights+u.Rules, " ")...)
-		if _, err := j.target.Ask(ctx, words...); err != nil {
+		if err := j.target.TellNodes(ctx, words...); err != nil {
 			return fmt.Errorf("the keys were loaded, but not the user %q: %w", u.Name, err)
 		}
 	}

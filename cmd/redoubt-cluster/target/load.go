@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 	"sync/atomic"
 
 	"github.com/tidwall/resp"
 
 	"github.com/redoubtdb/redoubt/persistence/rdb"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 const (
@@ -71,7 +73,8 @@ func (t *Cluster) Load(ctx context.Context, r *rdb.Reader, o Options) error {
 	if o.File != nil && rdb.IsCompressed(o.File) {
 		o.File = nil
 	}
-	l := &loader{Options: o, large: make(chan largeValue)}
+	r.For = t.Server
+	l := &loader{cluster: t, Options: o, large: make(chan largeValue)}
 	p := t.NewPipelines(ctx, l.restored)
 	l.pipelines = p
 	for range largeWorkers {
@@ -97,6 +100,7 @@ func (t *Cluster) Load(ctx context.Context, r *rdb.Reader, o Options) error {
 // loader is the handler of Load.
 type loader struct {
 	Options
+	cluster   *Cluster
 	pipelines *Pipelines
 	large     chan largeValue
 	spool     spool
@@ -153,6 +157,10 @@ func (l *loader) Value(v rdb.Value) error {
 		large.release()
 		return l.pipelines.Err()
 	}
+	if lacking := l.cluster.Lacks(&v); lacking != "" {
+		large.release()
+		return fmt.Errorf("key %q is a %s", v.Name, lacking)
+	}
 	expanded := v.Expanded + v.Elements*elementBytes
 	if v.Payload != nil && max(v.Size, expanded) <= int64(l.Limits.Value) {
 		return l.pipelines.Add(l.restore(v))
@@ -180,17 +188,40 @@ func (l *loader) Value(v rdb.Value) error {
 
 // restore returns the RESTORE request for a key.
 func (l *loader) restore(v rdb.Value) *Request {
-	words := []any{"RESTORE", v.Name, v.ExpireMs, v.Payload, "ABSTTL"}
+	const roomForOptions = 128
+	words := 5
 	if l.Existing == Replace {
-		words = append(words, "REPLACE")
+		words++
 	}
+	usage, amount := "", int64(0)
 	switch {
 	case v.Idle >= 0:
-		words = append(words, "IDLETIME", v.Idle)
+		usage, amount, words = "IDLETIME", v.Idle, words+2
 	case v.Frequency >= 0:
-		words = append(words, "FREQ", v.Frequency)
+		usage, amount, words = "FREQ", int64(v.Frequency), words+2
 	}
-	return NewRequest(v.DB, v.Name, words...)
+	// This runs for each key, so it allocates once, and without NewRequest's boxes.
+	b := make([]byte, 0, roomForOptions+len(v.Name)+len(v.Payload))
+	b = append(b, '*', '0'+byte(words), '\r', '\n')
+	b = appendNumber(appendWord(appendWord(b, "RESTORE"), v.Name), v.ExpireMs)
+	b = appendWord(appendWord(b, v.Payload), "ABSTTL")
+	if l.Existing == Replace {
+		b = appendWord(b, "REPLACE")
+	}
+	if usage != "" {
+		b = appendNumber(appendWord(b, usage), amount)
+	}
+	return &Request{DB: v.DB, Slot: slotmap.KeySlot(v.Name), Key: string(v.Name), Text: b}
+}
+
+func appendWord[Word string | []byte](b []byte, w Word) []byte {
+	b = append(strconv.AppendInt(append(b, '$'), int64(len(w)), 10), "\r\n"...)
+	return append(append(b, w...), "\r\n"...)
+}
+
+func appendNumber(b []byte, n int64) []byte {
+	var digits [20]byte
+	return appendWord(b, strconv.AppendInt(digits[:0], n, 10))
 }
 
 // restored handles the answer to RESTORE. BUSYKEY counts as success if an earlier attempt of the
@@ -207,7 +238,9 @@ func (l *loader) restored(r *Request, answer resp.Value) error {
 	return nil
 }
 
-func isBusy(answer resp.Value) bool { return strings.HasPrefix(answer.String(), "BUSYKEY") }
+func isBusy(answer resp.Value) bool {
+	return answer.Type() == resp.Error && strings.HasPrefix(answer.String(), "BUSYKEY")
+}
 
 // Exists asks whether the cluster has a key.
 func Exists(v rdb.Value) *Request {
@@ -225,7 +258,8 @@ func OnExists(f func(r *Request, exists bool)) Answered {
 	}
 }
 
-// LoadFunctions gives the cluster libraries: all of them, or none.
+// LoadFunctions gives the cluster libraries: all of them, or none. Each master of Redis decides
+// that by itself.
 func (t *Cluster) LoadFunctions(ctx context.Context, functions []string, e Existing) error {
 	if len(functions) == 0 {
 		return nil
@@ -235,14 +269,15 @@ func (t *Cluster) LoadFunctions(ctx context.Context, functions []string, e Exist
 		policy = "REPLACE"
 	}
 	if e != Keep {
-		_, err := t.Ask(ctx, "FUNCTION", "RESTORE", string(rdb.DumpFunctions(functions)), policy)
+		err := t.tellMasters(ctx, func(error) bool { return false },
+			"FUNCTION", "RESTORE", string(rdb.DumpFunctions(functions)), policy)
 		if e != Replace && existsAlready(err) {
 			return fmt.Errorf("%w: --replace overwrites it on all nodes, --keep leaves it as it is", err)
 		}
 		return err
 	}
 	for _, code := range functions {
-		if _, err := t.Ask(ctx, "FUNCTION", "LOAD", code); err != nil && !existsAlready(err) {
+		if err := t.tellMasters(ctx, existsAlready, "FUNCTION", "LOAD", code); err != nil {
 			return err
 		}
 	}

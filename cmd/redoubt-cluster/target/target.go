@@ -23,6 +23,7 @@ import (
 	"github.com/tidwall/resp"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
+	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -31,12 +32,14 @@ import (
 type Cluster struct {
 	access *access.Access
 
-	ConnectedMs int64 // the cluster's time at Connect; 0 if it does not tell
+	ConnectedMs int64      // the cluster's time at Connect; 0 if it does not tell
+	Server      rdb.Server // what kind of server it is
 
-	mu     sync.Mutex // guards what is below
-	seeds  []string   // nodes to ask
-	owners [slotmap.SlotCount]string
-	read   time.Time // when owners was last refreshed
+	mu      sync.Mutex // guards what is below
+	seeds   []string   // nodes to ask
+	members []string   // the nodes, each once, as the last answer has named them
+	owners  [slotmap.SlotCount]string
+	read    time.Time // when owners was last refreshed
 }
 
 // Connect asks the cluster who has which slots, and what time it is.
@@ -51,7 +54,7 @@ func Connect(ctx context.Context, a *access.Access) (*Cluster, error) {
 	if now, _ := a.Call(ctx, t.Nodes()[0], "TIME"); len(now.Array()) == 2 {
 		t.ConnectedMs = int64(now.Array()[0].Integer())*1000 + int64(now.Array()[1].Integer())/1000
 	}
-	return t, nil
+	return t, t.identify(ctx)
 }
 
 // Refresh reads the owners of the slots anew, unless another worker has done so just now.
@@ -68,7 +71,7 @@ func (t *Cluster) Refresh(ctx context.Context) error {
 			failed = errors.Join(failed, err)
 			continue
 		}
-		t.owners, t.read = owners, time.Now()
+		t.owners, t.members, t.read = owners, all, time.Now()
 		seeds := []string{addr} // it has just answered, so it is asked first
 		for _, seed := range slices.Concat(all, t.seeds) {
 			if !slices.Contains(seeds, seed) {
@@ -268,6 +271,10 @@ func (t *Cluster) HasDatabase(ctx context.Context, db int) error {
 		}
 		reply := c.Do("SELECT", strconv.Itoa(db))
 		c.Close()
+		if t.IsRedis() && reply.Err != nil && !client.Broken(reply) {
+			return fmt.Errorf("there are keys in database %d, which the server at %s does not give: %w",
+				db, addr, reply.Err)
+		}
 		if reply.Err != nil && !client.Broken(reply) {
 			return fmt.Errorf("there are keys in database %d, which the node at %s does not give: %w. "+
 				"Start all nodes with --databases %d or more", db, addr, reply.Err, db+1)
