@@ -8,7 +8,8 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// checkedStreamBytes is how much of a stream a ValueCheck builds. Of the rest it checks the entries.
+// checkedStreamBytes is how much of a stream a ValueCheck builds.
+// Of the rest it checks the entries.
 const checkedStreamBytes = 64 << 20
 
 // ValueCheck tells, in bounded memory, why RESTORE would refuse a value. It runs RESTORE's own

@@ -55,7 +55,7 @@ func TestFieldTimes(t *testing.T) {
 		checkRefused(t, file[:n], rdb.ErrTruncated, "")
 	}
 	checkRefused(t, timedFile(t, rdb.Version), rdb.ErrCorrupt, "")
-	checkRefused(t, timedFile(t, rdb.VersionValkey-1), rdb.ErrCorrupt, "") // Redis' type 22
+	checkRefused(t, timedFile(t, rdb.VersionValkey-1), rdb.ErrTruncated, "") // Redis' type 22
 	newer := rdb.NewReader(bytes.NewReader(timedFile(t, rdb.VersionValkey+1)))
 	if err := newer.Read(newModel()); err != nil {
 		t.Errorf("a newer version: %v", err)

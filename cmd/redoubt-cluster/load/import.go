@@ -174,6 +174,10 @@ func (j *job) importAll(ctx context.Context, functions []string, named bool) err
 	if err != nil {
 		return fmt.Errorf("nothing was loaded: %w", err)
 	}
+	if !j.replace && !j.keep {
+		found.names = &twins{}
+		defer found.names.reset()
+	}
 	for _, im := range j.files {
 		if err := im.checkImport(ctx, found); err != nil {
 			return fmt.Errorf("nothing was loaded: %w", err)

@@ -144,7 +144,7 @@ type findings struct {
 	busy   keyCount // keys that the cluster has already
 	lastDB int
 	unfit  map[string]unfit         // by type
-	names  twins                    // of the keys, if one that stands twice is an error
+	names  *twins                   // of the keys; nil unless one that stands twice is an error
 	memory [slotmap.SlotCount]int64 // the least that the keys of each slot will take, in bytes
 }
 
@@ -211,7 +211,7 @@ func (c *checkPass) Value(v rdb.Value) error {
 		c.refused[v.Offset] = true
 		return c.lacks(rdb.Lacking{DB: v.DB, Name: v.Name, Type: problem, Offset: v.Offset})
 	}
-	if !c.replace && !c.keep {
+	if c.names != nil {
 		c.names.add(nameHash(&v))
 	}
 	c.found++

@@ -171,7 +171,6 @@ func (r *restore) check(ctx context.Context) error {
 		}
 		keys += im.found
 	}
-	found.names.reset() // the files of a backup have different slots
 	if len(found.unfit) > 0 {
 		return fmt.Errorf("the backup has keys that cannot be loaded there:%s", found.unfitText())
 	}

@@ -109,6 +109,9 @@ func nameHash(v *rdb.Value) xxh3.Uint128 { return xxh3.Hash128Seed(v.Name, uint6
 
 // findTwins fails if the files have a key twice. It then reads them again, for some of the names.
 func (j *job) findTwins(ctx context.Context, f *findings) error {
+	if f.names == nil {
+		return nil
+	}
 	repeated, search := 0, &twinSearch{ctx: ctx, places: map[xxh3.Uint128]string{}}
 	err := f.names.find(func(h xxh3.Uint128) {
 		if repeated++; len(search.places) < namedKeys {
