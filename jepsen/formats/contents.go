@@ -71,6 +71,19 @@ func ReadNode(dial client.Dial, addr string) (Contents, error) {
 	return c, err
 }
 
+// KeysOfRedis returns the keys of one server of Redis or Valkey, which may be standalone.
+func KeysOfRedis(dial client.Dial, addr string) ([]string, error) {
+	conn, err := client.Open(context.Background(), dial, addr, 10*time.Second)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	commands := conn.Do("COMMAND", "LIST").Value.String()
+	r := &reader{conn: conn, levelOne: !strings.Contains(commands, "hpexpiretime")}
+	keys := r.allKeys()
+	return keys, r.err
+}
+
 func readNode(dial client.Dial, addr string, keys bool) (c Contents, masters []string, err error) {
 	conn, err := client.Open(context.Background(), dial, addr, 10*time.Second)
 	if err != nil {
@@ -166,9 +179,13 @@ func (r *reader) libraries() (lines []string) {
 
 var databaseLine = regexp.MustCompile(`(?m)^db(\d+):`)
 
-func (r *reader) keys() (lines []string) {
+func (r *reader) keys() []string {
 	r.do("READONLY")
 	r.levelOne = strings.Contains(r.do("CLUSTER", "INFO").String(), "cluster_level:1\r")
+	return r.allKeys()
+}
+
+func (r *reader) allKeys() (lines []string) {
 	for _, db := range databaseLine.FindAllStringSubmatch(r.do("INFO", "keyspace").String(), -1) {
 		r.do("SELECT", db[1])
 		for _, key := range texts(r.do("KEYS", "*")) {

@@ -146,6 +146,7 @@ func (j *job) read(ctx context.Context, path string, h rdb.RawHandler, limit int
 	defer file.Close()
 	defer context.AfterFunc(ctx, func() { file.Close() })()
 	r := rdb.NewHeadReader(file)
+	r.Skip = func(rdb.Lacking) error { return nil } // the replay or the first pass tells of them
 	if err := r.ReadRaw(h, limit); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}

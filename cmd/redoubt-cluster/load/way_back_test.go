@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -46,12 +47,16 @@ func twoMasters(t *testing.T, start starter) (addrs []string) {
 	return addrs
 }
 
-// keysAt returns what clients can read of the keys of a server.
-func keysAt(t *testing.T, addr string) formats.Contents {
+// keysAt returns what clients can read of the keys of some real servers.
+func keysAt(t *testing.T, addrs ...string) (all formats.Contents) {
 	t.Helper()
-	all, err := formats.Read(proc.Dial, addr)
-	check(t, err)
-	return formats.Contents{Keys: all.Keys}
+	for _, addr := range addrs {
+		keys, err := formats.KeysOfRedis(proc.Dial, addr)
+		check(t, err)
+		all.Keys = append(all.Keys, keys...)
+	}
+	slices.Sort(all.Keys)
+	return all
 }
 
 // TestRestoreIntoRedis restores a backup with databases and fields that expire into standalone
@@ -60,15 +65,16 @@ func TestRestoreIntoRedis(t *testing.T) {
 	from := loneNode(t, program(t))
 	fill(t, from)
 	do(t, from, 0, "ACL", "SETUSER", "app", "-expiry", "(~x -expiry)") // no Redis has it
+	do(t, from, 0, "ZADD", "{b}zset", "0.5", "b") // all servers spell it alike
 	large := strings.Repeat("x", target.DefaultLimits.Value/2)
 	do(t, from, 0, "HSET", "{a}large", "f", large, "g", large, "h", large)
 	do(t, from, 0, "HPEXPIREAT", "{a}large", "4102444800123", "FIELDS", "1", "g")
-	full, fullKeys := backUp(t, from), keysAt(t, from.Addr(0))
+	full, fullKeys := backUp(t, from), formats.Contents{Keys: contents(t, from).Keys}
 	do(t, from, 0, "HPERSIST", "{a}large", "FIELDS", "1", "g")
 	do(t, from, 0, "HPERSIST", "{b}hash", "FIELDS", "1", "f")
 	do(t, from, 3, "FLUSHDB")
 	do(t, from, 15, "FLUSHDB")
-	plain, plainKeys := backUp(t, from), keysAt(t, from.Addr(0))
+	plain, plainKeys := backUp(t, from), formats.Contents{Keys: contents(t, from).Keys}
 	from.Close()
 
 	restored := func(t *testing.T, dir string, want formats.Contents, addrs ...string) {
@@ -77,7 +83,7 @@ func TestRestoreIntoRedis(t *testing.T) {
 		if err != nil {
 			t.Fatalf("the restore ends with %v:\n%s", err, out)
 		}
-		if diff := keysAt(t, addrs[0]).Diff(want); diff != "" {
+		if diff := keysAt(t, addrs...).Diff(want); diff != "" {
 			t.Errorf("the keys differ:\n%.3000s", diff)
 		}
 		for _, addr := range addrs {

@@ -105,7 +105,7 @@ func (s *scanner) readFile(file *io.SectionReader) error {
 	switch {
 	case s.data.IsDump:
 		dump := rdb.NewReader(in)
-		err := dump.ReadRaw(s, payloadBytes)
+		err := s.readSnapshot(dump, file)
 		if errors.Is(err, rdb.ErrAppendOnly) && dump.Offset() == file.Size() {
 			return nil // the base of an append-only file, which the operator has made the dump
 		}
@@ -114,10 +114,22 @@ func (s *scanner) readFile(file *io.SectionReader) error {
 		return s.readCommands(aof.NewReader(in, 0), file.Size())
 	}
 	snapshot := rdb.NewHeadReader(in)
-	if err := snapshot.ReadRaw(s, payloadBytes); err != nil {
+	if err := s.readSnapshot(snapshot, file); err != nil {
 		return err
 	}
 	return s.readCommands(aof.NewReader(snapshot.Rest(), snapshot.Offset()), file.Size())
+}
+
+// readSnapshot reads the keys of a file with r.
+func (s *scanner) readSnapshot(r *rdb.Reader, file io.ReaderAt) error {
+	r.Skip = func(l rdb.Lacking) error {
+		s.lacks("keys of type " + l.Type)
+		return nil
+	}
+	if rdb.IsCompressed(file) { // a large value cannot be read again from its place
+		return r.ReadRaw(s, math.MaxInt)
+	}
+	return r.ReadRaw(s, payloadBytes)
 }
 
 // watched shows the progress, and ends with the context.
