@@ -3,6 +3,7 @@ package load
 import (
 	"fmt"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -65,7 +66,7 @@ func TestRestoreIntoRedis(t *testing.T) {
 	from := loneNode(t, program(t))
 	fill(t, from)
 	do(t, from, 0, "ACL", "SETUSER", "app", "-expiry", "(~x -expiry)") // no Redis has it
-	do(t, from, 0, "ZADD", "{b}zset", "0.5", "b") // all servers spell it alike
+	do(t, from, 0, "ZADD", "{b}zset", "0.5", "b")                      // all servers spell it alike
 	large := strings.Repeat("x", target.DefaultLimits.Value/2)
 	do(t, from, 0, "HSET", "{a}large", "f", large, "g", large, "h", large)
 	do(t, from, 0, "HPEXPIREAT", "{a}large", "4102444800123", "FIELDS", "1", "g")
@@ -138,7 +139,9 @@ func TestImportBetweenServers(t *testing.T) {
 		for _, line := range append(lines, "SAVE") {
 			must(t, c, strings.Fields(line)...)
 		}
-		addrs, files = append(addrs, addr), append(files, filepath.Join(dir, "dump.rdb"))
+		file := filepath.Join(dir, "kept.rdb") // FLUSHALL saves, too
+		check(t, os.Rename(filepath.Join(dir, "dump.rdb"), file))
+		addrs, files = append(addrs, addr), append(files, file)
 		wants = append(wants, keysAt(t, addr))
 	}
 	for to, addr := range addrs {
