@@ -43,11 +43,12 @@ func TestImportFindsWhatRestoreRefuses(t *testing.T) {
 		t.Errorf("the stream has %d entries", n)
 	}
 	for value, want := range map[string]string{
-		streamOf("\x02\x01\x01"):                                       "stream whose parts contradict each other",
-		"\x02\x01s\x02\x011\xc0\x01":                                   "set with a member that stands twice",
-		"\x04\x01s\x02\x01f\x01v\x01f\x01w":                            "hash with a member that stands twice",
-		"\x03\x01s\x02\x01m\x011\x01m\x012":                            "zset with a member that stands twice",
-		"\x16\x01s\x01\x01f\x01v\x01\x01\x01\x01" + "\x01\x01\x01\x7f": "expires too late",
+		streamOf("\x02\x01\x01"):            "stream whose parts contradict each other",
+		"\x02\x01s\x02\x011\xc0\x01":        "set with a member that stands twice",
+		"\x04\x01s\x02\x01f\x01v\x01f\x01w": "hash with a member that stands twice",
+		"\x03\x01s\x02\x01m\x011\x01m\x012": "zset with a member that stands twice",
+
+		"\x16\x01s\x01\x01f\x01v\x01\x01\x01\x01\x01\x01\x01\x7f": "expires too late",
 	} {
 		wipe(t, to)
 		args := []string{"--addr", to.Addr(0), handMade(t, "VALKEY080"+plain+value)}
