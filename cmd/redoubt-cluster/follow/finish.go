@@ -189,8 +189,8 @@ func (m *migration) conclude(err error) error {
 			"To delete them and begin again, repeat the import with --replace", err), status)
 	}
 	but := ""
-	if text := m.skipped.String(); text != "" {
-		but = ", but for those that were left out: " + text
+	if text := listLeftOut(m.shards...); text != "" {
+		but = ", but for those that are left out (" + text + ")"
 	}
 	if m.mayEvict {
 		but += ", unless the cluster has evicted some (maxmemory-policy)"

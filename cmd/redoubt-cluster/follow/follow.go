@@ -78,7 +78,6 @@ type migration struct {
 	shards    []*shard
 	lease     string // the name of the pause of expiry
 	libraries libraries
-	skipped   skipped
 	progress  *show.Progress
 
 	written   atomic.Bool  // the target has been changed

@@ -23,11 +23,13 @@ const scanKeys = 10_000
 // begin makes the target's keys of the shard's slots those of a history's snapshot.
 func (a *applier) begin(ctx context.Context, h *history) error {
 	addr, last := a.seen.Load().addr, a.history
+	a.leftOut = newLeftOut()
 	found, err := a.check(ctx, h.snapshot)
 	if err != nil {
 		return fmt.Errorf("the snapshot of %s: %w", addr, err)
 	}
-	if last != nil && *last.id.Load() != h.start.id && 2*found.keys < last.keys.Load() {
+	if last != nil && *last.id.Load() != h.start.id &&
+		2*(found.keys+int64(len(a.leftOut.types))) < last.keys.Load() {
 		return fmt.Errorf("%s had %s, and has come back with %d. The cluster may have the only copy, "+
 			"so none was deleted", addr, show.Number(last.keys.Load(), "key"), found.keys)
 	}
@@ -50,6 +52,9 @@ func (a *applier) begin(ctx context.Context, h *history) error {
 	}
 	h.snapshot.close()
 	a.say("Loaded %s of %s", show.Number(h.counts.Loaded.Load(), "key"), addr)
+	if list := listLeftOut(a.shard); list != "" {
+		a.say("Left out, by type: %s", list)
+	}
 	h.settled.Store(&position{id: h.start.id}) // no offset counts before the functions are there
 	return nil
 }
@@ -82,16 +87,33 @@ func (s *shard) wants(v *rdb.Value) bool { return s.has[slotmap.KeySlot(v.Name)]
 // check reads a file, and returns an error if it is damaged or the target cannot take it.
 func (a *applier) check(ctx context.Context, file *scratch) (*contents, error) {
 	found := &contents{ctx: ctx, applier: a}
-	return found, rdb.NewReader(file.reader()).ReadRaw(found, 0)
+	r := rdb.NewReader(file.reader())
+	r.Skip = func(k rdb.Lacking) error {
+		if a.has[slotmap.KeySlot(k.Name)] {
+			a.leftOut.add(k)
+		}
+		return ctx.Err()
+	}
+	err := r.ReadRaw(found, 0)
+	if err == nil && len(a.leftOut.types) > 0 && !a.skipUnsupported {
+		err = fmt.Errorf("there are keys of types that Redoubt lacks (%s): "+
+			"--skip-unsupported leaves them out", listLeftOut(a.shard))
+	}
+	return found, err
 }
 
 func (a *applier) load(ctx context.Context, file *scratch, counts *target.Counts) error {
-	return a.target.Load(ctx, rdb.NewReader(file.reader()),
+	r := rdb.NewReader(file.reader())
+	r.Skip = func(rdb.Lacking) error { return nil } // check has noted them
+	return a.target.Load(ctx, r,
 		target.Options{Existing: target.Replace, File: file.file, Want: a.wants, Counts: counts})
 }
 
 // overwrite gives keys the values that a file has. Those that it lacks are removed.
 func (a *applier) overwrite(ctx context.Context, keys []key, file *scratch) error {
+	for _, k := range keys {
+		a.leftOut.remove(k)
+	}
 	if file.size > 0 {
 		if _, err := a.check(ctx, file); err != nil {
 			return err
@@ -234,7 +256,3 @@ func (a *applier) fetchLibraries(ctx context.Context) (map[string]string, error)
 	}
 	return codes, nil
 }
-
-type skipped struct{}
-
-func (skipped) String() string { return "" }

@@ -75,6 +75,7 @@ type shard struct {
 	arrived   atomic.Int64            // bytes of the snapshot that is coming; -1: there is none
 	trouble   atomic.Pointer[string]  // what was last said to be wrong
 
+	leftOut        leftOut  // belongs to the applier
 	drained        *history // what drain has found applied
 	quietFrom      int64    // the offset from which it has found no write
 	stoppedInDoubt bool     // the applier was stopped with keys in doubt

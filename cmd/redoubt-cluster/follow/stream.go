@@ -205,6 +205,8 @@ func (a *applier) takeWrite(ctx context.Context, name []byte, args [][]byte) err
 	skipped := a.doubts.skip(a.keys, a.offset)
 	switch {
 	case !a.has[slot]: // no client sees it there, unless the slot moves, which the probes find
+	case slices.ContainsFunc(a.keys, a.leftOut.has):
+		a.doubtWritten(spec, args, a.offset)
 	case (!oneSlot || skipped) && len(a.keys) > 1 && a.split(name, args):
 	case skipped, !oneSlot && !a.oneServer, !a.runsAlike(spec, name, args):
 		a.doubtWritten(spec, args, a.offset)
@@ -320,9 +322,10 @@ func (a *applier) takeForeign(ctx context.Context, name string, args [][]byte) e
 	case !a.skipUnsupported:
 		return fmt.Errorf("the source has run %s of a module: --skip-unsupported leaves that out", name)
 	}
-	for _, key := range keys {
-		if a.has[slotmap.KeySlot(key)] && !a.doubts.skip([]keyOf{{a.db, key}}, a.offset) {
-			a.doubts.add(keyOf{a.db, key})
+	for _, name := range keys {
+		k := keyOf{a.db, name}
+		if a.has[slotmap.KeySlot(name)] && !a.leftOut.has(k) && !a.doubts.skip([]keyOf{k}, a.offset) {
+			a.doubts.add(k)
 		}
 	}
 	return nil
@@ -389,6 +392,7 @@ func (a *applier) flushed(ctx context.Context, db int) error {
 		return err
 	}
 	a.doubts.reopen(a.offset)
+	a.leftOut.flush(db)
 	return a.clear(ctx, db)
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/persistence/aof"
+	"github.com/redoubtdb/redoubt/persistence/rdb"
 )
 
 // Each case gives commands to an applier, at the offsets 1, 2, …, and looks at what it would send,
@@ -42,11 +43,14 @@ func TestCommandsOfTheStream(t *testing.T) {
 			sent: "INCR c; INCR a; RENAME a {a}b; MOVE {a}b 1; INCR d"},
 		"a transaction fails": {stream: "MULTI; INCR a; INCR {a}b; EXEC; INCR c", failed: []int{0},
 			sent: "MULTI; INCR a; INCR {a}b; EXEC; INCR c", doubt: "0:a 0:{a}b"},
+		"a key of a type that we lack": {stream: "COPY json {json}a REPLACE; INCR b; DEL json",
+			sent: "INCR b", doubt: "0:json 0:{json}a"},
 		"times from now, too late": {late: true, stream: "SET a 1 px 5; EXPIRE b 5; SET c ex",
 			sent: "SET c ex", doubt: "0:a 0:b"},
 	} {
 		a := newTestApplier(t)
-		a.late = c.late
+		a.late, a.leftOut = c.late, newLeftOut()
+		a.leftOut.add(rdb.Lacking{Name: []byte("json")})
 		for name, until := range c.ahead {
 			a.doubts.until[key{0, name}] = until
 		}
