@@ -57,7 +57,7 @@ func (m *migration) keepLease(ctx context.Context) error {
 	for pause(ctx, renewInterval) {
 		err := m.expiry(ctx, "RENEW", m.lease, leaseSeconds)
 		if errors.Is(err, errLapsed) && !m.finishing.Load() {
-			m.say("Loading anew: %v", err)
+			m.say("The pause of expiry has lapsed, so keys may be missing: loading anew")
 			m.abandon() // nothing counts as equal from here on
 			err = m.takeLease(ctx)
 			m.abandon() // nor does what was loaded meanwhile
@@ -195,8 +195,13 @@ func (m *migration) conclude(err error) error {
 	if m.mayEvict {
 		but += ", unless the cluster has evicted some (maxmemory-policy)"
 	}
-	m.say("Applied %s, and fetched %s anew", show.Number(m.commands.Load(), "command"),
-		show.Number(m.fetched.Load(), "key"))
+	var masters []string
+	for _, s := range m.shards {
+		masters = append(masters, s.seen.Load().addr)
+	}
+	m.say("Applied %s, and fetched %s anew. Last followed: %s",
+		show.Number(m.commands.Load(), "command"), show.Number(m.fetched.Load(), "key"),
+		strings.Join(masters, ", "))
 	m.say("The keys equal the source's%s. Send the writers to the cluster", but)
 	return nil
 }

@@ -139,7 +139,7 @@ func (a *applier) clear(ctx context.Context, db int) error {
 		before := a.target.Masters(a.slots)
 		for addr := range before {
 			n, err := a.clearNode(ctx, addr, db)
-			if errors.Is(err, errNoMaster) {
+			if errors.Is(err, errNoMaster) && pause(ctx, tick) {
 				n, err = 1, a.target.Serves(ctx, a.slots)
 			}
 			if err != nil {
