@@ -42,7 +42,7 @@ func report(err error) (status int) {
 			text += "; the command can be repeated"
 		}
 	}
-	if strings.Contains(text, "ERR unknown command '") {
+	if strings.Contains(text, "', with args beginning with:") { // a server's unknown command
 		text += "\nthis needs that command by its own name: if the server has a line of " +
 			"rename-command for it, restart it without"
 	}

@@ -114,6 +114,9 @@ func TestRenamedCommands(t *testing.T) {
 			}
 			c.hears("auth app x", "OK", "s3cret-set k 5", "NOPERM")
 		}
+		if v := master.Frontend().Visit(nil, nil); v.May("config", "get") || !v.May("info") {
+			t.Error("a visitor of the HTTP port gets what a renamed command tells, or nothing")
+		}
 		talkTo(t, host.Dial, "10.0.0.1:26379").hears("ping", unknown, "s3cret-ping", "PONG")
 
 		c, monitor := talkTo(t, host.Dial, "10.0.0.1:7000"), talkTo(t, host.Dial, "10.0.0.1:7000")

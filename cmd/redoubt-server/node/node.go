@@ -63,6 +63,7 @@ type Node struct {
 	monitor    *monitor
 	peers      *peers
 	proxy      *forward.Proxy
+	table      *command.Table // the state machine's
 	server     *server.Server
 	frontend   atomic.Pointer[server.Server] // server, once it knows the users
 	started    atomic.Bool                   // see Loading
@@ -143,7 +144,7 @@ func compose(p *process.Process, table *command.Table) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", p.Config.Load().Cluster.ConfigFile, err)
 	}
-	n, r := &Node{Process: p, identity: id}, id.Record()
+	n, r := &Node{Process: p, identity: id, table: table}, id.Record()
 	m, err := agent.InitialMap(p, r)
 	if err != nil {
 		return nil, err

@@ -93,7 +93,8 @@ func (n *Node) loadRedisData(data *aof.Data) error {
 func (n *Node) readRedisData(data *aof.Data) (*keyspace.Keyspace, []slotmap.Library, error) {
 	const remedy = "%w. Start this node in another dir: redoubt-cluster import %s %s loads %s"
 	truncated, _ := n.Config.Load().Value("aof-load-truncated")
-	keys, result, err := replay.Load(n.Ctx, data, replay.Options{RefuseTruncated: truncated == "no"})
+	keys, result, err := replay.Load(n.Ctx, data,
+		replay.Options{RefuseTruncated: truncated == "no", Names: n.table})
 	switch {
 	case errors.As(err, new(*replay.DamageError)):
 		return nil, nil, fmt.Errorf(remedy, err, "--salvage", data.Path, "what stands before that")

@@ -36,6 +36,9 @@ type Options struct {
 	RefuseTruncated bool
 	// Salvage takes damage for the end of the data.
 	Salvage bool
+	// Names, if set, has the renamed commands. Redis logs a command by the name that its client
+	// used, but what it adds itself by the real one.
+	Names *command.Table
 	// Progress, if set, is told how many bytes of how many are read, in each pass over the files.
 	Progress func(done, total int64)
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
@@ -231,6 +232,8 @@ func write(t testing.TB, files ...string) *aof.Data {
 }
 
 func TestFiles(t *testing.T) {
+	renamed, err := command.NewTable(command.Specs())
+	check(t, errors.Join(err, renamed.Rename("set", "put"), renamed.Rename("del", "")))
 	setA := commands("SET a 1") // 27 bytes
 	const setB, shaOfSetB = `"redis.call('set', 'b', 2)"`, "2ad50ac20e8d1bd6d438dd401d2b30223a109c69"
 	for _, c := range []struct {
@@ -244,6 +247,8 @@ func TestFiles(t *testing.T) {
 			keys: "0c3"},
 		{name: "nothing expires before the end", keys: "0a2 0b1 0c1", files: []string{snapshot(),
 			commands("INCR a|PERSIST a|SET c 1 PXAT 5|PEXPIREAT c 7|PERSIST c|SET d 1 PXAT 5|INCR d")}},
+		{name: "renamed commands", files: []string{commands("PUT a 1|SET b 2|PUT c 3|DEL c")},
+			o: Options{Names: renamed}, keys: "0a1 0b2"},
 		{name: "each file begins in database 0", keys: "0a1 3b2",
 			files: []string{commands("SELECT 3|SET b 2"), "", setA}},
 		{name: "flushes", keys: "0c1", files: []string{snapshot(),

@@ -187,6 +187,11 @@ func (s *scanner) readCommands(r *aof.Reader, size int64) error {
 	for {
 		at := place{s.file, r.Offset()}
 		args, err := r.Next()
+		if s.Names != nil {
+			if real := s.Names.Translate(args); real != nil {
+				args = real
+			}
+		}
 		switch {
 		case multi >= 0 && (err == io.EOF || errors.Is(err, aof.ErrTruncated)):
 			return s.cutShort(&aof.Error{Offset: multi, Err: errNoExec}, size)

@@ -169,3 +169,15 @@ func (l *loader) withStandIns(d *directive, words []string) []string {
 		" here, in place of "+strings.Join(words, " "))
 	return ours
 }
+
+// chooseDatabases decides between databases and cluster-databases, if both are given. In Valkey
+// they are two directives, one for each mode.
+func (l *loader) chooseDatabases() {
+	if len(l.databases) < 2 {
+		return
+	}
+	i, _ := l.config.reg.find("databases")
+	if l.config.text[i] = l.databases["databases"]; l.config.bool("cluster-enabled") {
+		l.config.text[i] = l.databases["cluster-databases"]
+	}
+}

@@ -147,3 +147,15 @@ func TestSocketWithoutPortIsASingleServer(t *testing.T) {
 		}
 	}
 }
+
+func TestDatabasesOfEachMode(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]int{
+		"databases 16\ncluster-databases 2\ncluster-enabled no": 16,
+		"cluster-databases 2\ndatabases 16":                     2,
+	} {
+		if c, _, err := parseText(text); err != nil || c.Clients.Databases != want {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}

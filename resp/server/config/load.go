@@ -29,7 +29,7 @@ func Parse(
 	if err != nil {
 		return nil, nil, err
 	}
-	l := &loader{config: Default(), readFile: readFile}
+	l := &loader{config: Default(), readFile: readFile, databases: map[string]string{}}
 	if err := l.loadAll(line); err != nil {
 		return nil, nil, err
 	}
@@ -49,6 +49,8 @@ type loader struct {
 	depth    int  // of include
 	circles  bool // the includes have been too deep
 	faults   Faults
+
+	databases map[string]string // the value of that directive, by each of its names
 }
 
 // loadAll returns an error only if it cannot go on. Others are in l.faults.
@@ -62,6 +64,7 @@ func (l *loader) loadAll(line commandLine) error {
 		return err
 	}
 	l.config.defaultMode()
+	l.chooseDatabases()
 	l.config.defaultDatabases()
 	l.config.derive()
 	for _, err := range []error{l.config.checkReplicaOf(), l.config.checkStandalone()} {
@@ -173,7 +176,11 @@ func (l *loader) line(e Extra) error {
 	}
 	e.Words[0] = strings.ToLower(e.Words[0])
 	if i, ok := l.config.reg.find(e.Words[0]); ok {
-		return l.set(i, e.Words[1:])
+		err := l.set(i, e.Words[1:])
+		if l.config.reg.list[i].name == "databases" {
+			l.databases[e.Words[0]] = l.config.text[i]
+		}
+		return err
 	}
 	return l.other(e)
 }
