@@ -159,6 +159,20 @@ func TestRestoreVersions(t *testing.T) {
 	}
 }
 
+// What the third level has added to RESTORE stays an error in entries of the second.
+func TestNewerPayloadsWaitForLevel(t *testing.T) {
+	const zipmap, template = "\x09\x07\x01\x01a\x01\x001\xff", "\x1f\x01\x01\x01a\x011"
+	for _, payload := range [][]byte{
+		sealedAs(17, []byte("\x00\x01a")), sealedAs(81, []byte("\x00\x01a")),
+		sealedAs(6, []byte(zipmap)), sealedAs(14, []byte(template)),
+	} {
+		second, third := restorer{level: slotmap.LevelSecond}, restorer{level: slotmap.LevelThird}
+		if before, now := second.read(payload), third.read(payload); before == nil || now != nil {
+			t.Errorf("%q: %v, and then %v", payload, before, now)
+		}
+	}
+}
+
 // useStream does what commands do with a stream.
 func useStream(t *testing.T, s *keyspace.Stream) {
 	n := 0
