@@ -29,7 +29,7 @@ func rules() map[string][]string {
 	r := map[string][]string{
 		"fsm/keyspace": {"fsm/keyspace/dense", "persistence/layout", "slotmap"},
 		"fsm/command": {"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll",
-			"fsm/keyspace", "persistence/rdb", "resp", "slotmap"},
+			"fsm/keyspace", "persistence/layout", "persistence/rdb", "resp", "slotmap"},
 		"fsm/lua/syntax":  nil,
 		"fsm/lua":         {"fsm/lua/syntax", "fsm/command", "fsm/keyspace", "resp", "slotmap"},
 		"fsm":             {"fsm/command", "fsm/keyspace", "persistence/rdb", "resp", "slotmap"},

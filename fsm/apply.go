@@ -92,6 +92,7 @@ func (m *Machine) publish(index uint64) {
 	s.keys.Store(int64(m.keys.Len()))
 	s.expires.Store(int64(m.keys.Expires()))
 	s.mean.Store(m.keys.DB(0).MeanExpiry())
+	s.timed.Store(int64(m.keys.DB(0).TimedHashes()))
 	var next int64
 	if !m.Pause().On {
 		next, _ = m.keys.NextExpiry()
@@ -114,7 +115,7 @@ func (s *status) publishDatabases(dbs []*keyspace.DB) {
 	for _, db := range dbs {
 		if db.Len() > 0 {
 			sizes = append(sizes,
-				DatabaseSize{db.Number(), db.Len(), db.Expires(), db.MeanExpiry()})
+				DatabaseSize{db.Number(), db.Len(), db.Expires(), db.MeanExpiry(), db.TimedHashes()})
 		}
 	}
 	if before := s.databases.Load(); before == nil || !slices.Equal(*before, sizes) {

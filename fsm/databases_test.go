@@ -72,7 +72,7 @@ func TestScriptNamesWrongDatabase(t *testing.T) {
 	entry, order := evaluated(r.m, h, []*Request{request(script)})
 	r.apply(entry, order...)
 	r.expect(reply(order[0]), "*4 -"+resp.ErrDBIndex+" -"+resp.ErrDBIndex+" :1 $-1 ")
-	if got := fmt.Sprint(r.m.Databases()); got != "[{0 1 0 0} {1 1 0 0}]" {
+	if got := fmt.Sprint(r.m.Databases()); got != "[{0 1 0 0 0} {1 1 0 0 0}]" {
 		t.Error(got)
 	}
 }

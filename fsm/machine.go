@@ -98,6 +98,7 @@ type status struct {
 	keys    atomic.Int64
 	expires atomic.Int64
 	mean    atomic.Int64 // DatabaseSize.MeanExpiry of database 0
+	timed   atomic.Int64 // and its TimedHashes
 	bytes   atomic.Int64 // that the keys take
 	next    atomic.Int64 // when the next key or wait expires, 0: none does
 	waiters atomic.Int64
@@ -173,6 +174,7 @@ type DatabaseSize struct {
 	Database      uint32
 	Keys, Expires int
 	MeanExpiry    int64 // mean expiry time, ms since 1970; 0: no key expires
+	TimedHashes   int   // of which fields expire
 }
 
 // Databases returns the sizes of the databases that have keys, by number.
@@ -183,7 +185,8 @@ func (m *Machine) Databases() []DatabaseSize {
 	if m.Keys() == 0 {
 		return nil
 	}
-	return []DatabaseSize{{Keys: m.Keys(), Expires: m.Expires(), MeanExpiry: m.status.mean.Load()}}
+	return []DatabaseSize{{Keys: m.Keys(), Expires: m.Expires(), MeanExpiry: m.status.mean.Load(),
+		TimedHashes: int(m.status.timed.Load())}}
 }
 
 // NextExpiry returns the earliest time after which a key expires or a waiter times out.

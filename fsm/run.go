@@ -70,6 +70,7 @@ func (r *runner) init(m *Machine, applier bool) {
 	r.ctx.Call, r.ctx.Permits, r.ctx.Publish = r.call, r.permits, r.publish
 	r.ctx.Micros, r.ctx.HasAllSlots = r.micros, m.servesAll
 	r.onChange, r.onClear = r.changed, m.waiters.cleared
+	r.ctx.OnFieldsExpired = r.fieldsExpired
 	if m.events != nil {
 		r.ctx.Wants, r.ctx.OnMiss = m.events.wantsEvent, r.missed
 	}
@@ -351,6 +352,10 @@ func (r *runner) expire(s *command.Spec, c *command.Ctx) {
 // expireKey deletes a key that is gone at now: by its own expiry, when, or by all of its fields'.
 func (r *runner) expireKey(c *command.Ctx, d *keyspace.Dict, key []byte, when, now int64) {
 	defer r.m.actAs(0)()
+	v, _, _ := d.Lookup(key)
+	if h, ok := v.(*keyspace.Hash); ok && !expired(when, now) {
+		r.fieldsExpired(h.Len())
+	}
 	d.Delete(key)
 	if !expired(when, now) {
 		c.Notify(command.EventHExpired, key)
@@ -369,7 +374,10 @@ func (r *runner) expireFields(
 	c *command.Ctx, d *keyspace.Dict, key []byte, now int64, left *keyspace.ExpiryBudget,
 ) {
 	defer r.m.actAs(0)()
-	d.Edit(key).(*keyspace.Hash).DeleteExpired(now, left)
+	h := d.Edit(key).(*keyspace.Hash)
+	before := h.Len()
+	h.DeleteExpired(now, left)
+	r.fieldsExpired(before - h.Len())
 	d.Touch(key)
 	c.Notify(command.EventHExpired, key)
 }

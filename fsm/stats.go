@@ -27,6 +27,7 @@ type Stats struct {
 	cells   [statCells]statCell
 	next    atomic.Uint32 // the cell of the next runner
 	expired atomic.Uint64
+	fields  atomic.Uint64 // of hashes, expired
 	evicted atomic.Uint64
 	loaded  atomic.Int64 // keys of the last snapshot that was loaded
 
@@ -55,6 +56,16 @@ func (s *Stats) Lookups() (hits, misses uint64) {
 
 // Expired returns how many keys have expired.
 func (s *Stats) Expired() uint64 { return s.expired.Load() }
+
+// ExpiredFields returns how many fields of hashes have expired.
+func (s *Stats) ExpiredFields() uint64 { return s.fields.Load() }
+
+// fieldsExpired is command.Ctx.OnFieldsExpired. An evaluation is undone, so it does not count.
+func (r *runner) fieldsExpired(n int) {
+	if r.recording == nil && r.m.appliesOwnEntry() {
+		r.m.stats.fields.Add(uint64(n))
+	}
+}
 
 // Evicted returns how many keys were evicted.
 func (s *Stats) Evicted() uint64 { return s.evicted.Load() }

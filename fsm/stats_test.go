@@ -45,9 +45,9 @@ func TestMeanOfLateExpiries(t *testing.T) {
 	r := newRig(t)
 	const late = " 1 PXAT 9000000000000000000"
 	r.run("SET a"+late, "SET b"+late, "SET c"+late, "SET d 1 PXAT 4000")
-	r.expect(fmt.Sprint(r.m.Databases()), "[{0 4 4 6750000000000001000}]")
+	r.expect(fmt.Sprint(r.m.Databases()), "[{0 4 4 6750000000000001000 0}]")
 	r.run("DEL a", "PERSIST b", "PEXPIREAT c 2000")
-	r.expect(fmt.Sprint(r.m.Databases()), "[{0 3 2 3000}]")
+	r.expect(fmt.Sprint(r.m.Databases()), "[{0 3 2 3000 0}]")
 }
 
 // A write counts the keys that it reads, and tells of those that it misses before it tells of its

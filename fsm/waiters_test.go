@@ -272,7 +272,7 @@ func TestEvictionEndsWaits(t *testing.T) {
 	e.Begin(r.header())
 	e.AddVictims([]Victim{{Slot: slot, Key: []byte("s"), Rev: rev}})
 	r.apply(e.Finish())
-	r.tells("a: -UNBLOCKED the stream key no longer exists")
+	r.tells("a: -NOGROUP No such key 's' or consumer group 'g' in XREADGROUP with GROUP option")
 }
 
 // A wait ends with the slot of any key of its command, also of the one that it would write to. Else

@@ -62,13 +62,8 @@ const (
 		"default user. Are you sure your configuration is correct?"
 	ErrNoProto         = "NOPROTO unsupported protocol version"
 	ErrProtoNotInteger = "ERR Protocol version is not an integer or out of range"
-	ErrNoPermCommandF  = "NOPERM this user has no permissions to run the '%s' command"
-	ErrNoPermKey       = "NOPERM this user has no permissions to access one of the keys used " +
-		"as arguments"
-	ErrNoPermChannel = "NOPERM this user has no permissions to access one of the channels " +
-		"used as arguments"
-	ErrOOM      = "OOM command not allowed when used memory > 'maxmemory'."
-	ErrOOMLimit = "OOM command not allowed when used memory is near the memory limit of the " +
+	ErrOOM             = "OOM command not allowed when used memory > 'maxmemory'."
+	ErrOOMLimit        = "OOM command not allowed when used memory is near the memory limit of the " +
 		"process (its container's, or GOMEMLIMIT)."
 	ErrDiskFull = "MISCONF Errors writing to the log: No space left on device. " +
 		"Commands that may modify the data set are disabled until there is space again."

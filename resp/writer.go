@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"math"
@@ -273,12 +274,7 @@ func (w *Writer) line(kind byte, s string) {
 	w.buf = append(w.buf, '\r', '\n')
 }
 
-// doubleDigits is the precision Redis 7.0 prints doubles with ("%.17g").
-const doubleDigits = 17
-
-// Double writes f: in RESP2 a bulk string, in RESP3 a double. The digits are
-// those of Redis 7.0, which prints 17 significant ones (0.1 is
-// 0.10000000000000001), and inf, -inf, nan.
+// Double writes f as AppendDouble does: in RESP2 a bulk string, in RESP3 a double.
 func (w *Writer) Double(f float64) {
 	if !w.fits(0) {
 		return
@@ -305,8 +301,18 @@ func (w *Writer) DoubleText(text []byte) {
 // maxDouble is the longest text of a double: -1.2345678901234567e-308.
 const maxDouble = 32
 
-// AppendDouble appends the text Redis 7.0 prints for f in replies.
+// AppendDouble appends the text of f in replies. As since Redis 7.2, a whole number up to 2^62 has
+// all its digits, and any other is written by AppendShortest.
 func AppendDouble(b []byte, f float64) []byte {
+	if f != 0 && math.Abs(f) <= 1<<62 && f == math.Trunc(f) {
+		return strconv.AppendInt(b, int64(f), 10)
+	}
+	return AppendShortest(b, f)
+}
+
+// AppendShortest appends the fewest digits that are read as f again, or inf, -inf, nan. It uses an
+// exponent where Redis does.
+func AppendShortest(b []byte, f float64) []byte {
 	switch {
 	case math.IsInf(f, 1):
 		return append(b, "inf"...)
@@ -315,7 +321,18 @@ func AppendDouble(b []byte, f float64) []byte {
 	case math.IsNaN(f):
 		return append(b, "nan"...)
 	}
-	return strconv.AppendFloat(b, f, 'g', doubleDigits, 64)
+	var buf [maxDouble]byte
+	digits, power, _ := bytes.Cut(strconv.AppendFloat(buf[:0], math.Abs(f), 'e', -1, 64), []byte("e"))
+	first, _ := strconv.Atoi(string(power)) // the powers of ten of the first and the last digit
+	last := first - max(len(digits)-len("0."), 0)
+	if last >= 0 && last <= 7 || last < 0 && (last > -7 || max(first, -first) < 4) {
+		return strconv.AppendFloat(b, f, 'f', -1, 64)
+	}
+	if f < 0 {
+		b = append(b, '-')
+	}
+	b = append(append(b, digits...), 'e', power[0])
+	return strconv.AppendInt(b, int64(max(first, -first)), 10)
 }
 
 // Verbatim writes text with a three-letter format ("txt", "mkd"): in RESP2 the

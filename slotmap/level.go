@@ -62,6 +62,8 @@ const (
 	//   - A SCAN that comes with a slot goes through the cluster (fsm/command/scan_cluster.go).
 	//   - Waiters for which a stream has nothing count as no work (fsm/waiters_stream.go).
 	//   - Changes that can end no wait, such as XDEL, make no key ready (command.Ctx.Notify).
+	//   - XSETID stays above deleted entries, and ENTRIESREAD within the entries that were added.
+	//   - Consumers of streams are made and seen when they ask in vain, and have an active time.
 	//   - The calls of a backup (shardgroup/backup).
 	//   - Pauses of expiry, in the map, in ticks and in snapshots (fsm/pause.go).
 	LevelThird Level = 3

@@ -163,6 +163,11 @@ func (r bounds) bitsOf(n int64, inBits bool) (from, to int64) {
 
 // runBitcount reads its range only when there is a string, as Redis does.
 func runBitcount(c *Ctx) {
+	var a Args
+	if parseBitcount(&a, c.Args[2:], 0); a.Failed() { // before the look at the key
+		c.W.Error(a.problem)
+		return
+	}
 	s, ok := getString(c, c.Args[1])
 	switch {
 	case !ok:
@@ -171,12 +176,7 @@ func runBitcount(c *Ctx) {
 		c.W.Int(0)
 		return
 	}
-	var a Args
 	from, to := parseBitcount(&a, c.Args[2:], int64(s.Len()))
-	if a.Failed() {
-		c.W.Error(a.problem)
-		return
-	}
 	c.looks(bitSteps(from, to))
 	c.W.Int(countBits(s.Bytes(), from, to))
 }
@@ -195,10 +195,11 @@ func parseBitcount(a *Args, args [][]byte, n int64) (from, to int64) {
 		return 0, 0
 	}
 	r := bounds{a.Int(args[0]), a.Int(args[1])}
+	inBits := len(args) == 3 && unitIsBit(a, args[2])
 	if a.Failed() || r.start < 0 && r.end < 0 && r.start > r.end {
 		return 0, 0 // even if both ends would be clamped to the first bit
 	}
-	return r.bitsOf(n, len(args) == 3 && unitIsBit(a, args[2]))
+	return r.bitsOf(n, inBits)
 }
 
 // countBits counts the bits that are set from..to-1.
@@ -228,6 +229,11 @@ func parseBitpos(a *Args) (on bool) {
 
 // runBitpos reads its range only when there is a string, as Redis does.
 func runBitpos(c *Ctx, on bool) {
+	var a Args
+	if parseBitposRange(&a, c.Args[3:], 0); a.Failed() { // before the look at the key
+		c.W.Error(a.problem)
+		return
+	}
 	s, ok := getString(c, c.Args[1])
 	switch {
 	case !ok:
@@ -236,12 +242,7 @@ func runBitpos(c *Ctx, on bool) {
 		c.W.Int(-bitOf(on))
 		return
 	}
-	var a Args
 	from, to, open := parseBitposRange(&a, c.Args[3:], int64(s.Len()))
-	if a.Failed() {
-		c.W.Error(a.problem)
-		return
-	}
 	pos := findBit(s.Bytes(), on, from, to)
 	if pos < 0 {
 		c.looks(bitSteps(from, to))

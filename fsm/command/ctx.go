@@ -88,6 +88,9 @@ type Ctx struct {
 	OnlyReads bool
 	OnMiss    func(database uint32, key []byte)
 
+	// OnFieldsExpired, if set, is told how many expired fields of a hash a write has deleted.
+	OnFieldsExpired func(n int)
+
 	// Call runs another command inside this one and writes its reply to w.
 	Call func(args [][]byte, w *resp.Writer)
 
@@ -141,7 +144,7 @@ type Estimates = hll.Estimates
 // EncodingOf returns the encoding that Redis would have chosen for v.
 func (c *Ctx) EncodingOf(v keyspace.Value) string {
 	if c.Compact == nil {
-		return v.Encoding()
+		return keyspace.DefaultCompactLimits().Encoding(v)
 	}
 	return c.Compact().Encoding(v)
 }

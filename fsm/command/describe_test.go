@@ -46,9 +46,6 @@ func compareDescriptions(t *testing.T, server *redis.Server) {
 
 func compareDescription(t *testing.T, s *command.Spec, info, docs reply.Value) {
 	want, got := described(info, docs), describe(s)
-	if newer, ok := newerArity()[s.Name]; ok {
-		want.Arity = newer
-	}
 	if s.Name == "memory" {
 		want.Subs = got.Subs // the frontend has the others
 	}
@@ -70,11 +67,6 @@ func compareDescription(t *testing.T, s *command.Spec, info, docs reply.Value) {
 			compareDescription(t, s.Subs[i], sub, subDocs[s.Subs[i].Name])
 		}
 	}
-}
-
-// newerArity tells which commands take more arguments than in Redis 7.0.
-func newerArity() map[string]string {
-	return map[string]string{"zrank": "-3", "zrevrank": "-3"} // WITHSCORE, since 7.2
 }
 
 // described reads one entry of COMMAND INFO and of COMMAND DOCS.

@@ -26,7 +26,7 @@ const (
 // TestAgainstRedis compares with two real servers, which are started once for all: one that is a
 // cluster, and one alone, which has databases.
 func TestAgainstRedis(t *testing.T) {
-	cluster, server := redis.StartCluster(t), redis.StartAlone(t)
+	cluster, server := redis.Redis7.StartCluster(t), redis.Redis7.StartAlone(t)
 	t.Run("descriptions", func(t *testing.T) { compareDescriptions(t, cluster) })
 	t.Run("key positions", func(t *testing.T) { compareKeyPositions(t, cluster) })
 	t.Run("events", func(t *testing.T) { compareEvents(t, server) })

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/jepsen/differential/gen"
@@ -64,6 +65,7 @@ const (
 func (c *redisConn) events(t *testing.T, publisher *redisConn) (events []string) {
 	t.Helper()
 	publisher.do(t, "PUBLISH", eventChannel+"end", "")
+	_ = c.conn.SetDeadline(time.Now().Add(redisReplyTimeout))
 	for {
 		v, err := reply.Read(c.r)
 		if err != nil {

@@ -108,13 +108,16 @@ func dropPast(c *Ctx, key []byte, h *keyspace.Hash, fields [][]byte, step int) {
 	if !h.Timed() {
 		return
 	}
-	dropped := false
+	before := h.Len()
 	for i := 0; i < len(fields); i += step {
 		if c.Expired(h.ExpireAt(fields[i])) {
-			dropped = h.Delete(fields[i]) || dropped
+			h.Delete(fields[i])
 		}
 	}
-	if dropped {
+	if dropped := before - h.Len(); dropped > 0 {
+		if c.OnFieldsExpired != nil {
+			c.OnFieldsExpired(dropped)
+		}
 		c.Notify(EventHExpired, key)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
+	"github.com/redoubtdb/redoubt/persistence/layout"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -88,12 +89,14 @@ func keysSpecs() []*Spec {
 			Pick:  ByCursor,
 			Since: "2.8.0", Complexity: "O(1) a step, O(N) for all of N keys",
 			Summary: "Visits all keys in steps",
-			Tips:    []string{"nondeterministic_output", "request_policy:special"}},
+			Tips: []string{"nondeterministic_output", "request_policy:special",
+				"response_policy:special"}},
 		{Name: "randomkey", Arity: 1, Flags: ReadOnly | AllSlots, Do: Plain(runRandomkey),
 			Pick:  AtRandom,
 			Since: "1.0.0", Complexity: "O(1)",
 			Summary: "Answers a key by chance",
-			Tips:    []string{"request_policy:all_shards", "nondeterministic_output"}},
+			Tips: []string{"request_policy:all_shards", "response_policy:special",
+				"nondeterministic_output"}},
 		{Name: "object", Arity: -2,
 			Since: "2.2.3", Complexity: "That of the subcommand",
 			Summary: "Looks at how values are kept",
@@ -627,7 +630,7 @@ func writeHelp(c *Ctx, container string, lines ...string) {
 		c.W.SimpleString(l)
 	}
 	c.W.SimpleString("HELP")
-	c.W.SimpleString("    Prints this help.")
+	c.W.SimpleString("    Print this help.")
 }
 
 // DUMP and RESTORE carry a value in the encoding of RDB files (package rdb).
@@ -787,6 +790,7 @@ const boundsLevel = slotmap.LevelSecond
 type restorer struct {
 	level slotmap.Level // of the entry
 	value keyspace.Value
+	own   bool  // it is a stream in the form of our DUMP
 	bytes int   // of its elements
 	err   error // of read
 }
@@ -803,6 +807,7 @@ var (
 
 // read makes the value of a payload, as all builds of the level do.
 func (r *restorer) read(payload []byte) error {
+	r.own = rdb.IsOwnStream(payload)
 	if r.level < boundsLevel { // fields of hashes do not expire there either
 		return rdb.RestoreUnbounded(payload, r)
 	}
@@ -837,6 +842,15 @@ func (r *restorer) BeginKey(k rdb.Key) (err error) {
 func (r *restorer) Element(e rdb.Element) error {
 	if e.Expire > keyspace.MaxFieldExpiry {
 		return errTooFar
+	}
+	if r.level < activeLevel && r.value.Kind() == keyspace.KindStream {
+		// Older builds skip the active times in Redis' payloads, and refuse those behind ours.
+		switch part, _, _, _ := layout.ReadPart(e.B); {
+		case part == layout.StreamActive && r.own:
+			return errTooNew
+		case part == layout.StreamActive:
+			return nil
+		}
 	}
 	size := len(e.A) + len(e.B)
 	_, text := r.value.(*keyspace.String)

@@ -237,7 +237,7 @@ func (d *redisDigest) elements(v keyspace.Value) {
 			return true
 		case keyspace.KindZSet:
 			element.mix(e.A)
-			element.mix(resp.AppendDouble(nil, e.Score))
+			element.mix(resp.AppendShortest(nil, e.Score))
 		case keyspace.KindHash:
 			element.mix(e.A)
 			element.mix(e.B)

@@ -56,7 +56,7 @@ func setSpecs() []*Spec {
 			Summary: "Answers what is in the first set and in none of the others",
 			Tips:    []string{"nondeterministic_output_order"}},
 		{Name: "sinterstore", Arity: -3, Flags: Write | DenyOOM | Builds, Do: Plain(runSinterstore),
-			Keys: targetAndSources("RW update", "RO access"), Since: "1.0.0",
+			Keys: targetAndSources("OW update", "RO access"), Since: "1.0.0",
 			Complexity: "O(N*M) for M sets, the smallest of N members",
 			Summary:    "Stores what is in all of some sets"},
 		{Name: "sunionstore", Arity: -3, Flags: Write | DenyOOM | Builds, Do: Plain(runSunionstore),

@@ -223,6 +223,7 @@ const (
 	errSetIDAdded   = "ERR entries_added must be positive"
 	errSetIDDeleted = "ERR The ID specified in XSETID is smaller than the provided " +
 		"max_deleted_entry_id"
+	errSetIDGone     = "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"
 	errSetIDLow      = "ERR The ID specified in XSETID is smaller than the target stream top item"
 	errSetIDAddedLow = "ERR The entries_added specified in XSETID is smaller than the target " +
 		"stream length"
@@ -692,6 +693,9 @@ func runXsetid(c *Ctx, o xsetidOptions) {
 		return
 	case s == nil:
 		c.W.Error(resp.ErrNoSuchKey)
+		return
+	case c.Level >= slotmap.LevelThird && o.last.Compare(s.MaxDeleted()) < 0:
+		c.W.Error(errSetIDGone)
 		return
 	case s.Len() > 0 && o.last.Compare(topOf(c, s)) < 0:
 		c.W.Error(errSetIDLow)

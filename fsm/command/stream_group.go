@@ -129,15 +129,33 @@ const (
 	errClaimUnknownF = "ERR Unrecognized XCLAIM option '%s'"
 )
 
+// activeLevel is the level from which consumers are those of Redis 7.2: one is made and seen when it
+// asks, and is active when an entry becomes pending for it. Below it, asking in vain does nothing,
+// and the active time is the seen time.
+const activeLevel = slotmap.LevelThird
+
+// addConsumer makes a consumer; nil if there is one with this name.
+func addConsumer(c *Ctx, g *keyspace.StreamGroup, name []byte) *keyspace.StreamConsumer {
+	consumer := g.AddConsumer(name, c.Now)
+	if consumer != nil && c.Level >= activeLevel {
+		g.SetTimes(consumer, c.Now, keyspace.NeverActive)
+	}
+	return consumer
+}
+
 // consumerOf returns the named consumer, creating it if needed, and sets its seen time to now.
 func consumerOf(c *Ctx, key []byte, g *keyspace.StreamGroup, name []byte) *keyspace.StreamConsumer {
 	if consumer := g.Consumer(name); consumer != nil {
-		g.See(consumer, c.Now)
+		active := consumer.Active()
+		if c.Level < activeLevel {
+			active = c.Now
+		}
+		g.SetTimes(consumer, c.Now, active)
 		return consumer
 	}
 	c.Notify(EventXGroupCreateConsumer, key)
 	c.alsoLooks(len(g.Consumers()) / movedSteps)
-	return g.AddConsumer(name, c.Now)
+	return addConsumer(c, g, name)
 }
 
 // readerOf returns the consumer of XREADGROUP, which is made if it is new.
@@ -149,6 +167,14 @@ func (o *readOptions) readerOf(
 	return s, g, consumerOf(c, key, g, o.consumer)
 }
 
+// findsNothing notes that the consumer has asked for new entries of a stream that has none.
+func (o *readOptions) findsNothing(c *Ctx, key []byte) {
+	if o.group != nil && c.Level >= activeLevel {
+		o.readerOf(c, key)
+		c.groupsChanged(key)
+	}
+}
+
 // deliver gives the consumer the entries that the group has not read.
 func (o *readOptions) deliver(c *Ctx, key []byte, from keyspace.StreamID) {
 	_, g, consumer := o.readerOf(c, key)
@@ -158,6 +184,7 @@ func (o *readOptions) deliver(c *Ctx, key []byte, from keyspace.StreamID) {
 		writeStreamEntry(c, e)
 		if !o.noAck {
 			g.Deliver(consumer, keyspace.Pending{ID: e.ID, Delivered: c.Now, Count: 1})
+			g.SetTimes(consumer, c.Now, c.Now)
 		}
 		n++
 		return n != o.count
@@ -240,6 +267,14 @@ func parseXgroup(a *Args) xgroupOptions {
 	return o
 }
 
+// readOf returns ENTRIESREAD. As in Redis 8, it is no more than were ever added to the stream.
+func (o xgroupOptions) readOf(c *Ctx, s *keyspace.Stream) int64 {
+	if c.Level >= slotmap.LevelThird && o.read > 0 && uint64(o.read) > s.Added() {
+		return int64(s.Added())
+	}
+	return o.read
+}
+
 // xgroupStream returns the stream of an XGROUP subcommand to change. ok is false if the error is
 // written; only CREATE may have none.
 func xgroupStream(c *Ctx, makes bool) (s *keyspace.Stream, ok bool) {
@@ -298,7 +333,7 @@ func runXgroupCreate(c *Ctx, o xgroupOptions) {
 	switch {
 	case !ok:
 		return
-	case !s.AddGroup(c.Args[3], last, o.read):
+	case !s.AddGroup(c.Args[3], last, o.readOf(c, s)):
 		c.W.Error(errGroupExists)
 		return
 	case created:
@@ -317,7 +352,7 @@ func runXgroupSetID(c *Ctx, o xgroupOptions) {
 		return
 	}
 	if last, ok := groupStart(c, s, 2, (*Args).anyStreamID); ok {
-		g.SetLast(last, o.read)
+		g.SetLast(last, o.readOf(c, s))
 		c.Notify(EventXGroupSetID, c.Args[2])
 		c.W.OK()
 	}
@@ -342,7 +377,7 @@ func runXgroupCreateConsumer(c *Ctx) {
 	_, g := xgroupOf(c)
 	switch {
 	case g == nil:
-	case g.AddConsumer(c.Args[4], c.Now) == nil:
+	case addConsumer(c, g, c.Args[4]) == nil:
 		c.W.Int(0)
 	default:
 		c.alsoLooks(len(g.Consumers()) / movedSteps)
@@ -529,7 +564,7 @@ type claim struct {
 	justID    bool
 	last      keyspace.StreamID
 
-	consumer *keyspace.StreamConsumer // nil until it gets the first entry
+	consumer *keyspace.StreamConsumer // below activeLevel nil until it gets the first entry
 	given    []keyspace.StreamID
 }
 
@@ -611,6 +646,7 @@ func runXclaim(c *Ctx) {
 	if o.last.Compare(g.Last()) > 0 {
 		g.SetLast(o.last, g.Read())
 	}
+	o.asks(c, g)
 	entries := s.Finder()
 	for _, id := range ids {
 		p, pending := g.Pending(id)
@@ -627,6 +663,13 @@ func runXclaim(c *Ctx) {
 	o.write(c, entries)
 }
 
+// asks notes that the consumer asks for entries.
+func (o *claim) asks(c *Ctx, g *keyspace.StreamGroup) {
+	if c.Level >= activeLevel {
+		o.consumer = consumerOf(c, c.Args[1], g, c.Args[3])
+	}
+}
+
 // give makes an entry the consumer's.
 func (o *claim) give(c *Ctx, g *keyspace.StreamGroup, p keyspace.Pending) {
 	if o.consumer == nil {
@@ -640,6 +683,7 @@ func (o *claim) give(c *Ctx, g *keyspace.StreamGroup, p keyspace.Pending) {
 		p.Count++
 	}
 	g.Deliver(o.consumer, p)
+	g.SetTimes(o.consumer, c.Now, c.Now)
 	o.given = append(o.given, p.ID)
 }
 
@@ -694,6 +738,7 @@ func runXautoclaim(c *Ctx, o xautoclaimOptions) {
 	}
 	defer c.groupsChanged(c.Args[1])
 	claims := claim{delivered: c.Now, retries: -1, justID: o.justID}
+	claims.asks(c, g)
 	entries := s.Finder()
 	var deleted []keyspace.StreamID
 	next, more, looked := o.from, true, int64(0)
@@ -762,11 +807,16 @@ func runXinfoConsumers(c *Ctx) {
 	c.looks(len(g.Consumers()))
 	c.W.Array(len(g.Consumers()))
 	for _, consumer := range g.Consumers() {
-		c.W.Map(3)
+		c.W.Map(4)
 		c.W.BulkString("name")
 		c.W.BulkString(consumer.Name)
 		writeInfo(c, "pending", int64(consumer.Len()))
 		writeInfo(c, "idle", max(0, c.Now-consumer.Seen()))
+		inactive := consumer.Active()
+		if inactive != keyspace.NeverActive {
+			inactive = max(0, c.Now-inactive)
+		}
+		writeInfo(c, "inactive", inactive)
 	}
 }
 
@@ -901,10 +951,11 @@ func (o *xinfoStreamOptions) group(c *Ctx, g *keyspace.StreamGroup) {
 	c.W.BulkString("consumers")
 	c.W.Array(len(g.Consumers()))
 	for _, consumer := range g.Consumers() {
-		c.W.Map(4)
+		c.W.Map(5)
 		c.W.BulkString("name")
 		c.W.BulkString(consumer.Name)
 		writeInfo(c, "seen-time", consumer.Seen())
+		writeInfo(c, "active-time", consumer.Active())
 		writeInfo(c, "pel-count", int64(consumer.Len()))
 		c.W.BulkString("pending")
 		next := func(id keyspace.StreamID) (keyspace.Pending, bool) {

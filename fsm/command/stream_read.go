@@ -22,20 +22,18 @@ func keysBehindStreams(from int) []KeySpec {
 
 // Error texts of XREAD and XREADGROUP.
 const (
-	errReadUnbalanced = "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' " +
+	errReadUnbalancedF = "ERR Unbalanced '%s' list of streams: for each stream key an ID or '%s' " +
 		"must be specified."
 	errReadGroupF = "ERR The %s option is only supported by XREADGROUP. You called XREAD " +
 		"instead."
 	errReadNoGroup = "ERR Missing GROUP option for XREADGROUP"
-	errReadNewest  = "ERR The $ ID is meaningless in the context of XREADGROUP: you want to " +
+	errReadNewestF = "ERR The %s ID is meaningless in the context of XREADGROUP: you want to " +
 		"read the history of this consumer by specifying a proper ID, or use the > ID to get new " +
-		"messages. The $ ID would just return an empty result set."
+		"messages. The %[1]s ID would just return an empty result set."
 	errReadNew = "ERR The > ID can be specified only when calling XREADGROUP using the " +
 		"GROUP <group> <consumer> option."
 	errReadNoGroupF = "NOGROUP No such key '%s' or consumer group '%s' in XREADGROUP with " +
 		"GROUP option"
-	errReadStreamGone = "UNBLOCKED the stream key no longer exists"
-	errReadGroupGone  = "NOGROUP the consumer group this client was blocked on no longer exists"
 )
 
 // readKeysFrom returns a function that finds the positions of the keys after STREAMS. least is the
@@ -134,8 +132,12 @@ func (o *readOptions) take(a *Args, at int, grouped bool) int {
 		o.count = max(0, a.Int(rest[0]))
 		return 2
 	case EqualFold(arg, "STREAMS") && len(rest) > 0:
-		if len(rest)%2 != 0 {
-			a.Fail(errReadUnbalanced)
+		switch {
+		case len(rest)%2 == 0:
+		case grouped:
+			a.Failf(errReadUnbalancedF, "xreadgroup", ">")
+		default:
+			a.Failf(errReadUnbalancedF, "xread", "$")
 		}
 		o.keys, o.ids = rest[:len(rest)/2], rest[len(rest)/2:]
 		a.LimitRepeatedKeys(o.keys)
@@ -158,8 +160,8 @@ func (o *readOptions) take(a *Args, at int, grouped bool) int {
 }
 
 func runXread(c *Ctx, o readOptions) {
-	if c.Ready != nil && !o.only(c, c.Ready) {
-		return
+	if c.Ready != nil {
+		o.only(c.Ready)
 	}
 	after, ok := o.resolve(c)
 	if !ok || o.serve(c, after) || o.waits && c.Wait(o.wait(c, after)) {
@@ -182,24 +184,10 @@ func (o *readOptions) wait(c *Ctx, after []keyspace.StreamID) Wait {
 	}
 }
 
-// only restricts the read of a woken client to the stream that has changed. If the consumer group
-// is gone it writes the error.
-func (o *readOptions) only(c *Ctx, key []byte) bool {
+// only restricts the read of a woken client to the stream that has changed.
+func (o *readOptions) only(key []byte) {
 	i := slices.IndexFunc(o.keys, func(k []byte) bool { return bytes.Equal(k, key) })
 	o.keys, o.ids = o.keys[i:i+1], o.ids[i:i+1]
-	if o.group == nil {
-		return true
-	}
-	s, ok := c.Get(key).(*keyspace.Stream)
-	switch {
-	case !ok:
-		c.W.Error(errReadStreamGone)
-	case s.Group(o.group) == nil:
-		c.W.Error(errReadGroupGone)
-	default:
-		return true
-	}
-	return false
 }
 
 // lookup returns the value of a key. XREAD is applied only after a view has found nothing, and that
@@ -226,11 +214,11 @@ func (o *readOptions) resolve(c *Ctx) (after []keyspace.StreamID, ok bool) {
 		}
 		var a Args
 		switch id := string(o.ids[i]); {
-		case id == "$" && o.group != nil:
-			a.Fail(errReadNewest)
+		case (id == "$" || id == "+") && o.group != nil:
+			a.Failf(errReadNewestF, id)
 		case id == ">" && o.group == nil:
 			a.Fail(errReadNew)
-		case id == "$", id == "+" && o.group == nil:
+		case id == "$", id == "+":
 			after[i] = newest(c, s, id == "+")
 		case id == ">":
 			after[i] = keyspace.LastStreamID()
@@ -281,6 +269,7 @@ func (o *readOptions) serve(c *Ctx, after []keyspace.StreamID) bool {
 			}
 		}
 		if !history && topOf(c, s).Compare(from) <= 0 {
+			o.findsNothing(c, key)
 			continue
 		}
 		n++

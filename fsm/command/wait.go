@@ -3,6 +3,7 @@ package command
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"math/big"
 	"slices"
 	"strconv"
@@ -73,8 +74,11 @@ func (a *Args) Seconds(b []byte) (millis int64) {
 	}
 	x.Mul(x, big.NewFloat(1000))
 	millis, cut := x.Int64()
-	if cut == big.Below {
-		millis++ // what is too large for an integer becomes negative, as in Redis
+	switch {
+	case cut == big.Below && millis == math.MaxInt64:
+		a.Fail("ERR timeout is out of range")
+	case cut == big.Below:
+		millis++
 	}
 	return a.notNegative(millis)
 }

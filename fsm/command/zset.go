@@ -3,7 +3,6 @@ package command
 import (
 	"bytes"
 	"math"
-	"strconv"
 
 	"github.com/redoubtdb/redoubt/fsm/command/cfloat"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
@@ -115,12 +114,12 @@ func zsetSpecs() []*Spec {
 			Do:   Parsed(parseEnds(byLex), runZremrange),
 			Keys: oneKey("RW delete"), Since: "2.8.9", Complexity: "O(M*log(N)) for M members of N",
 			Summary: "Removes the members between two texts, where all scores are equal"},
-		{Name: "bzpopmin", Arity: -3, Flags: Write | Blocking | NoScript | Fast,
+		{Name: "bzpopmin", Arity: -3, Flags: Write | Blocking | Fast,
 			Do:   Parsed(parseBlockingPop, runBzpopmin),
 			Keys: keysAt(1, -2, "RW access delete"), Since: "5.0.0",
 			Complexity: "O(log(N)) in a set of N",
 			Summary:    "Takes the lowest member of the first sorted set that has one, or waits for one"},
-		{Name: "bzpopmax", Arity: -3, Flags: Write | Blocking | NoScript | Fast,
+		{Name: "bzpopmax", Arity: -3, Flags: Write | Blocking | Fast,
 			Do:   Parsed(parseBlockingPop, runBzpopmax),
 			Keys: keysAt(1, -2, "RW access delete"), Since: "5.0.0",
 			Complexity: "O(log(N)) in a set of N",
@@ -487,25 +486,12 @@ func runZscan(c *Ctx, s elementScan) {
 		return
 	}
 	var found [][]byte
-	text := resp.AppendDouble
-	if !z.Sticky() {
-		text = appendPackedScore
-	}
 	next := z.Scan(cursor, o.count, func(member []byte, score float64) {
 		if o.matches(c, member) {
-			found = append(found, member, text(nil, score))
+			found = append(found, member, resp.AppendDouble(nil, score))
 		}
 	})
 	o.write(c, next, found)
-}
-
-// appendPackedScore appends a score as Redis' listpack holds it, and ZSCAN shows it: whole numbers
-// have all their digits.
-func appendPackedScore(b []byte, score float64) []byte {
-	if math.Abs(score) <= math.MaxInt64/2 && score == math.Trunc(score) {
-		return strconv.AppendInt(b, int64(score), 10)
-	}
-	return resp.AppendDouble(b, score)
 }
 
 // memberReply is how members are replied with: alone, or with their scores, which stand in RESP3

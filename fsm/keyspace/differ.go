@@ -365,7 +365,7 @@ func (l *idList[T]) each(fn func(v *T)) {
 // the position of a group, followed by a consumer's name except in changedGroup.
 const (
 	changedGroup    = layout.StreamOwned + 1 + iota // last id, entries read
-	changedConsumer                                 // when seen
+	changedConsumer                                 // when seen: the active time too, so far
 	changedPending                                  // id, when delivered, how often
 )
 
@@ -391,9 +391,14 @@ func (g *StreamGroup) since(old *StreamGroup, at int, gone func([]byte), put fun
 	owners := make(map[uint64][]byte, len(g.consumers)) // Element.A for each consumer, by number
 	for _, c := range g.consumers {
 		owners[c.number] = slices.Concat(place, view(c.Name))
-		if was := old.Consumer(view(c.Name)); was == nil || was.seen != c.seen {
-			put(Element{A: owners[c.number],
-				B: layout.AppendPart(nil, changedConsumer, uint64(c.seen))})
+		was := old.Consumer(view(c.Name))
+		if was != nil && was.seen == c.seen && was.active == c.active {
+			continue
+		}
+		put(Element{A: owners[c.number], B: layout.AppendPart(nil, changedConsumer, uint64(c.seen))})
+		if c.active != c.seen {
+			put(Element{A: view(c.Name),
+				B: layout.AppendPart(nil, layout.StreamActive, uint64(c.active), uint64(at))})
 		}
 	}
 	for _, p := range g.pending.notIn(&old.pending) {
@@ -460,7 +465,7 @@ func (s *Stream) putChange(
 	case part == changedConsumer && c == nil:
 		g.AddConsumer(name, int64(n[0]))
 	case part == changedConsumer:
-		g.See(c, int64(n[0]))
+		g.SetTimes(c, int64(n[0]), int64(n[0]))
 	case part == changedPending && c != nil:
 		g.Deliver(c, Pending{ID: id, Delivered: int64(n[2]), Count: n[3]})
 	default:
@@ -504,7 +509,7 @@ func (s *Stream) Put(e Element) bool {
 		return false
 	case part == layout.StreamNode:
 		return s.putNode(StreamID{n[0], n[1]}, e.A)
-	case part >= changedGroup:
+	case part >= changedGroup && part <= changedPending:
 		return s.putChange(part, e.A, &n)
 	}
 	return s.Take(e)

@@ -167,7 +167,8 @@ func TestDifferencesAreSmall(t *testing.T) {
 		},
 		"trimmed": func() { stream.Trim(&Trimming{MaxLen: uint64(stream.Len() - 150)}) },
 		"groups":  func() { group.SetLast(StreamID{Ms: 7}, 7) },
-		"seen":    func() { group.See(group.consumers[1], 7) },
+		"seen":    func() { group.SetTimes(group.consumers[1], 7, 7) },
+		"active":  func() { group.SetTimes(group.consumers[1], 7, NeverActive) },
 		"claimed": func() { group.Deliver(group.consumers[1], Pending{ID: StreamID{Ms: many / 3}}) },
 		"acknowledged": func() {
 			group.Acknowledge(StreamID{Ms: 1})

@@ -8,9 +8,11 @@ import "math"
 
 // CompactLimits are the sizes up to which Redis keeps containers in a compact encoding.
 type CompactLimits struct {
-	HashLen, HashValue int64 // fields; bytes of the longest field or value
-	ZSetLen, ZSetValue int64 // members; bytes of the longest one
-	SetLen             int64 // integers
+	HashLen, HashValue       int64 // fields; bytes of the longest field or value
+	ZSetLen, ZSetValue       int64 // members; bytes of the longest one
+	SetLen                   int64 // integers
+	TextSetLen, TextSetValue int64 // members of any other set; bytes of the longest one
+	ListSize                 int64 // elements, or -1 to -5 for 4 to 64 KiB
 }
 
 // DefaultCompactLimits returns Redis' defaults. A value's sticky flag always refers to these.
@@ -18,12 +20,13 @@ func DefaultCompactLimits() CompactLimits {
 	return CompactLimits{
 		HashLen: hashListpackLen, HashValue: hashListpackValue,
 		ZSetLen: blockMembers, ZSetValue: blockMember,
-		SetLen: intsetLen,
+		SetLen: intsetLen, TextSetLen: 128, TextSetValue: 64, ListSize: -2,
 	}
 }
 
 // Encoding returns the encoding of v as OBJECT ENCODING prints it. With other limits than the
-// defaults it is that of a value that has just been made of the same elements.
+// defaults it is that of a value that has just been made of the same elements. So is that of every
+// list, and of every set that is no intset.
 func (l CompactLimits) Encoding(v Value) string {
 	d := DefaultCompactLimits()
 	switch v := v.(type) {
@@ -35,9 +38,41 @@ func (l CompactLimits) Encoding(v Value) string {
 		return pick(own.keeps(v, v.Len(), usual, v.longest), "listpack", "skiplist")
 	case *Set:
 		own, usual := limit{l.SetLen, 0}, limit{d.SetLen, 0}
-		return pick(own.keeps(v, v.Len(), usual, v.others), "intset", "hashtable")
+		if own.keeps(v, v.Len(), usual, v.others) {
+			return "intset"
+		}
+		packed := int64(v.Len()) <= l.TextSetLen && int64(v.longest()) <= l.TextSetValue
+		return pick(packed, "listpack", "hashtable")
+	case *List:
+		return pick(v.fitsNode(l.ListSize), "listpack", "quicklist")
 	}
 	return v.Encoding()
+}
+
+// fitsNode reports whether the list makes one listpack within a list-max-listpack-size.
+func (l *List) fitsNode(size int64) bool {
+	room := 8 << 10 // beside a number of elements
+	if size < 0 {
+		room = 2 << 10 << min(-size, 5)
+	} else if int64(l.Len()) > max(size, 1) {
+		return false
+	}
+	room -= packHead + 1
+	var buf []byte
+	l.Range(0, l.Len(), func(_ int, e []byte) bool {
+		buf = appendText(buf[:0], e[:min(len(e), room+1)])
+		room -= len(buf)
+		return room >= 0
+	})
+	return room >= 0
+}
+
+func (s *Set) longest() (n int) {
+	s.Each(func(m []byte) bool {
+		n = max(n, len(m))
+		return true
+	})
+	return n
 }
 
 func pick(compact bool, yes, no string) string {

@@ -153,6 +153,9 @@ func (db *DB) Len() int {
 // Expires returns the number of keys that have an expiry.
 func (db *DB) Expires() int { return db.expires }
 
+// TimedHashes returns the number of hashes of which fields expire.
+func (db *DB) TimedHashes() int { return db.timed }
+
 // grew counts keys added to or removed from a slot. left is how many the slot has now.
 func (db *DB) grew(slot uint16, by, left int) {
 	db.keys += by

@@ -251,7 +251,7 @@ func (l *List) Size() int64 {
 	return smallSize + largeSize + int64(bytes) + int64(n)*elementSize
 }
 
-// Encoding is that of every list in Redis 7.0.
+// Encoding is that of a long list: see CompactLimits.Encoding.
 func (l *List) Encoding() string { return "quicklist" }
 
 // staysSmall reports whether the list is still small after b is added (more = 1) or replaces an

@@ -28,6 +28,7 @@ type StreamConsumer struct {
 	Name string
 
 	seen    int64 // ms since 1970
+	active  int64 // likewise, or NeverActive
 	number  uint64
 	pending idList[StreamID]
 }
@@ -169,13 +170,13 @@ func (g *StreamGroup) findNumber(number uint64) int {
 	return i
 }
 
-// AddConsumer makes a consumer; nil if there is one with this name.
+// AddConsumer makes a consumer that was active when seen; nil if there is one with this name.
 func (g *StreamGroup) AddConsumer(name []byte, seen int64) *StreamConsumer {
 	i, exists := g.findConsumer(name)
 	if exists {
 		return nil
 	}
-	c := &StreamConsumer{Name: string(name), seen: seen}
+	c := &StreamConsumer{Name: string(name), seen: seen, active: seen}
 	if n := len(g.numbered); n > 0 {
 		c.number = g.numbered[n-1].number + 1
 	}
@@ -228,11 +229,20 @@ func (g *StreamGroup) deleteConsumer(i int) {
 // Seen returns when the consumer last asked for something, in ms since 1970.
 func (c *StreamConsumer) Seen() int64 { return c.seen }
 
-// See notes that the consumer asks for something.
-func (g *StreamGroup) See(c *StreamConsumer, now int64) {
-	was := c.seen
-	c.seen = now
-	g.stream.undo.step(g.stream, func() { c.seen = was })
+// NeverActive is the active time of a consumer that has never got an entry to acknowledge.
+const NeverActive = -1
+
+// Active returns when an entry last became pending for the consumer, or NeverActive.
+func (c *StreamConsumer) Active() int64 { return c.active }
+
+// SetTimes says when the consumer was seen, and when it was active.
+func (g *StreamGroup) SetTimes(c *StreamConsumer, seen, active int64) {
+	wasSeen, wasActive := c.seen, c.active
+	if seen == wasSeen && active == wasActive {
+		return
+	}
+	c.seen, c.active = seen, active
+	g.stream.undo.step(g.stream, func() { c.seen, c.active = wasSeen, wasActive })
 }
 
 // Len returns how many entries are pending for the consumer.
@@ -324,7 +334,7 @@ func (g *StreamGroup) clone(s *Stream) *StreamGroup {
 	c.pending = g.pending.clone()
 	c.numbered = make([]*StreamConsumer, len(g.numbered))
 	for _, from := range g.consumers {
-		to := &StreamConsumer{from.Name, from.seen, from.number, from.pending.clone()}
+		to := &StreamConsumer{from.Name, from.seen, from.active, from.number, from.pending.clone()}
 		c.numbered[g.findNumber(to.number)] = to
 		c.consumers = append(c.consumers, to)
 	}

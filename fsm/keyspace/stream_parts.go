@@ -21,6 +21,9 @@ func (s *Stream) Count() int {
 		n += 2 + g.pending.n
 		for _, c := range g.consumers {
 			n += 1 + c.pending.n
+			if c.active != c.seen {
+				n++
+			}
 		}
 	}
 	return n
@@ -40,6 +43,16 @@ func (s *Stream) Elements(from, to int, fn func(e Element) bool) {
 			return
 		}
 		g.parts(w)
+	}
+	for i, g := range s.groups {
+		for _, c := range g.consumers {
+			if w.left <= 0 {
+				return
+			}
+			if c.active != c.seen {
+				w.put(layout.StreamActive, view(c.Name), uint64(c.active), uint64(i))
+			}
+		}
 	}
 }
 
@@ -107,6 +120,8 @@ func (s *Stream) Take(e Element) bool {
 		return s.takeHead(&n)
 	case layout.StreamGroup:
 		return s.takeGroup(e.A, id, int64(n[2]))
+	case layout.StreamActive:
+		return s.takeActive(n[1], e.A, int64(n[0]))
 	}
 	if len(s.groups) == 0 {
 		return false
@@ -127,7 +142,7 @@ func (s *Stream) Take(e Element) bool {
 }
 
 // ConvertStreamTime returns a part of a stream with convert applied to its time: when a pending
-// entry was delivered, or a consumer was seen. Other parts have no time. It does not write to e.B.
+// entry was delivered, or a consumer was seen or active. It does not write to e.B.
 func ConvertStreamTime(e Element, convert func(ms int64) int64) Element {
 	part, n, count, _ := layout.ReadPart(e.B)
 	switch part {
@@ -135,6 +150,10 @@ func ConvertStreamTime(e Element, convert func(ms int64) int64) Element {
 		n[2] = uint64(convert(int64(n[2])))
 	case layout.StreamConsumer, changedConsumer:
 		n[0] = uint64(convert(int64(n[0])))
+	case layout.StreamActive:
+		if int64(n[0]) != NeverActive {
+			n[0] = uint64(convert(int64(n[0])))
+		}
 	default:
 		return e
 	}
@@ -266,6 +285,19 @@ func (s *Stream) takeGroup(name []byte, last StreamID, read int64) bool {
 		read = s.position(last)
 	}
 	return s.AddGroup(name, last, read) && s.groups[len(s.groups)-1].Name == string(name)
+}
+
+// takeActive sets the active time of a consumer of the group at a position.
+func (s *Stream) takeActive(group uint64, name []byte, at int64) bool {
+	if group >= uint64(len(s.groups)) {
+		return false
+	}
+	g := s.groups[group]
+	c := g.Consumer(name)
+	if c != nil {
+		g.SetTimes(c, c.seen, at)
+	}
+	return c != nil
 }
 
 func (g *StreamGroup) lastConsumer() *StreamConsumer {

@@ -76,7 +76,7 @@ func mutateGroup(s *Stream, n int, id StreamID) {
 		g.Acknowledge(p.ID)
 	default:
 		g.Consume(id, false, func(e *StreamEntry) bool { return e.ID == id }) // two entries at most
-		g.See(c, int64(n))
+		g.SetTimes(c, int64(n), int64(n-n%3))
 		g.Deliver(c, Pending{ID: id, Delivered: int64(n), Count: uint64(n % 9)})
 	}
 }

@@ -15,7 +15,7 @@ const libraryCalls = 5000 // random ones that are compared
 // TestLibrariesAgainstRedis calls the libraries' functions with random arguments, most of which
 // fit, here and in a real redis-server.
 func TestLibrariesAgainstRedis(t *testing.T) {
-	c, h := dial(t, redis.Start(t, "--save", "").Addr), newHost(t)
+	c, h := dial(t, redis.Redis7.Start(t, "--save", "").Addr), newHost(t)
 	seed := tier.Seed(1)
 	for i := range uint64(libraryCalls) {
 		call := arguments{rand.New(rand.NewPCG(seed, i))}.call()

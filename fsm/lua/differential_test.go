@@ -24,7 +24,7 @@ const (
 // TestAgainstRedis runs scripts in a real redis-server and here. What the golden
 // files say is checked too: they were written by that server.
 func TestAgainstRedis(t *testing.T) {
-	addr := redis.Start(t, "--save", "").Addr
+	addr := redis.Redis7.Start(t, "--save", "").Addr
 	for _, file := range goldenFiles(t) {
 		compareGolden(t, addr, file)
 	}

@@ -1,5 +1,5 @@
 // Package lua runs Redis' scripts and functions: EVAL, FCALL and their _RO, on gopher-lua, in a
-// sandbox that sees what scripts of Redis 7.0 see.
+// sandbox that sees what scripts of Redis 7.4 see.
 //
 // A script runs once, on the leader (fsm/evaluate.go), for as long as it likes. Three things guard
 // the process against it:

@@ -2,7 +2,7 @@ package lua_test
 
 import "testing"
 
-// exchange is a request and the reply of redis-server 7.0.15.
+// exchange is a request and the reply of redis-server 7.4.7.
 type exchange struct {
 	request []string
 	want    string

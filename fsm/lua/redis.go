@@ -39,8 +39,8 @@ func redisConstants() []constant {
 		{"REPL_NONE", glua.LNumber(0)}, {"REPL_AOF", glua.LNumber(1)},
 		{"REPL_SLAVE", glua.LNumber(2)}, {"REPL_REPLICA", glua.LNumber(2)},
 		{"REPL_ALL", glua.LNumber(3)},
-		{"REDIS_VERSION_NUM", glua.LNumber(7<<16 | 15)},
-		{"REDIS_VERSION", glua.LString("7.0.15")},
+		{"REDIS_VERSION_NUM", glua.LNumber(7<<16 | 4<<8 | 7)},
+		{"REDIS_VERSION", glua.LString("7.4.7")},
 	}
 }
 
@@ -103,7 +103,7 @@ func (s *state) runCommand(args [][]byte) {
 // arguments returns the arguments of a call, which are valid until the next one; false: one of them
 // is neither string nor number.
 func (s *state) arguments(L *glua.LState) (args [][]byte, ok bool) {
-	const numberBytes = 24 // at most
+	const numberBytes = 25 // at most
 	size := 0
 	for i := range L.GetTop() {
 		switch v := L.Get(i + 1).(type) {
@@ -124,7 +124,7 @@ func (s *state) arguments(L *glua.LState) (args [][]byte, ok bool) {
 		case glua.LString:
 			text = append(text, v...)
 		case glua.LNumber:
-			text = appendNumber(text, float64(v), 17)
+			text = resp.AppendDouble(text, float64(v)+0) // -0 becomes 0
 		}
 		args = append(args, text[from:len(text):len(text)])
 	}
@@ -208,7 +208,7 @@ func (s *state) redisLog(L *glua.LState) int {
 	}
 	n := toInt64(level)
 	if n < LogDebug || n > LogWarning {
-		return s.raiseError(L, "ERR Invalid debug level.")
+		return s.raiseError(L, "ERR Invalid log level.")
 	}
 	if c := s.run.ctx; c != nil && (c.Again || s.run.registering != nil) {
 		return 0
@@ -247,7 +247,7 @@ func (s *state) redisSetResp(L *glua.LState) int {
 // redisSetRepl checks its argument; the log replicates all or nothing.
 func (s *state) redisSetRepl(L *glua.LState) int {
 	if L.GetTop() != 1 {
-		return s.raiseError(L, "ERR redis.set_repl() requires two arguments.")
+		return s.raiseError(L, "ERR redis.set_repl() requires one argument.")
 	}
 	if n, _ := toNumber(L.Get(1)); toInt64(n)&^3 != 0 {
 		return s.raiseError(L,

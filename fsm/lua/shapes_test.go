@@ -130,7 +130,7 @@ func TestShapesAgainstRedis(t *testing.T) {
 			}
 		}
 	}
-	compareShapes(t, dial(t, redis.Start(t, "--save", "").Addr), newHost(t), all, 100)
+	compareShapes(t, dial(t, redis.Redis7.Start(t, "--save", "").Addr), newHost(t), all, 100)
 }
 
 // compareShapes runs functions n at a time, and one by one where that shows a difference.

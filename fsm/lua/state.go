@@ -2,6 +2,7 @@ package lua
 
 import (
 	"strings"
+	"time"
 
 	glua "github.com/yuin/gopher-lua"
 
@@ -296,7 +297,7 @@ func (s *state) library(entries []entry) *glua.LTable {
 	return t
 }
 
-// openLibraries fills the globals. Only what Redis 7.0 has is there, and none of it can be changed.
+// openLibraries fills the globals. Only what Redis 7.4 has is there, and none of it can be changed.
 func (s *state) openLibraries() {
 	g := s.globals
 	for _, e := range s.baseLibrary() {
@@ -312,7 +313,7 @@ func (s *state) openLibraries() {
 		{"coroutine", s.coroutineLibrary()}, {"bit", s.bitLibrary()},
 		{"cjson", s.jsonLibrary()},
 		{"cmsgpack", s.msgpackLibrary()}, {"struct", s.structLibrary()},
-		{"redis", s.redisLibrary()}, {"_G", g},
+		{"os", s.osLibrary()}, {"redis", s.redisLibrary()}, {"_G", g},
 	} {
 		g.RawSetString(l.name, s.locked(l.t))
 	}
@@ -326,6 +327,17 @@ func (s *state) openLibraries() {
 	texts := s.L.CreateTable(0, 1)
 	texts.RawSetString("__index", g.RawGetString("string"))
 	s.textsMeta = s.locked(texts)
+}
+
+// osLibrary has only clock, for measuring how long a part of a script takes. Its seconds are those
+// that have passed since the state was made, and not the processor's.
+func (s *state) osLibrary() *glua.LTable {
+	t, began := s.L.CreateTable(0, 1), time.Now()
+	t.RawSetString("clock", s.L.NewFunction(func(L *glua.LState) int {
+		L.Push(glua.LNumber(time.Since(began).Seconds()))
+		return 1
+	}))
+	return t
 }
 
 // indexedBy returns a metatable that calls fn for missing keys. fn gets an empty locked table in

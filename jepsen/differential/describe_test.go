@@ -97,11 +97,7 @@ func ownDirectives() map[string]string {
 		"hotkeys-sampling-percentage": "-",
 		"hotkeys-window-seconds":      "-",
 
-		"locale-collate":                   "in the files of newer servers, as the next ones",
-		"set-max-listpack-entries":         "-",
-		"set-max-listpack-value":           "-",
-		"hide-user-data-from-log":          "-",
-		"rdb-version-check":                "-",
+		"rdb-version-check":                "in the files of newer servers, as the next one",
 		"dual-channel-replication-enabled": "-",
 	}
 }
@@ -144,12 +140,6 @@ func (c *client) isOurs(t *testing.T, name string) bool {
 	return docs.Pairs()[name].Pairs()["since"].Text > "7.1"
 }
 
-// newerArity tells which commands take more arguments than in Redis 7.0, and why.
-func newerArity() map[string]string {
-	return map[string]string{"zrank": "WITHSCORE, of Redis 7.2",
-		"zrevrank": "WITHSCORE, of Redis 7.2"}
-}
-
 // compareWording checks that a command has a summary and a complexity wherever Redis has one,
 // but not Redis' sentence. Only a bare formula may be the same.
 func (c *client) compareWording(t *testing.T, name string) {
@@ -182,7 +172,7 @@ func (c *client) compareCommands(t *testing.T) {
 			continue
 		}
 		for i := range 9 { // the tenth are the subcommands, which are compared by themselves
-			if i == 1 && newerArity()[name] != "" {
+			if i == 2 && name == "wait" { // scripts may not call ours
 				continue
 			}
 			if w, g := redis.Elems[0].Elems[i], ours.Elems[0].Elems[i]; string(w.Raw) != string(g.Raw) {

@@ -190,9 +190,7 @@ func (c *client) events(t *testing.T, listener *client) (redis, ours []string) {
 			if key == "end" {
 				return events
 			}
-			if event != "xgroup-createconsumer" { // since 7.2 also by a read that finds nothing
-				events = append(events, event+" "+key)
-			}
+			events = append(events, event+" "+key)
 		}
 	}
 	return read(listener.redis), read(listener.ours)

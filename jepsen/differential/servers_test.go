@@ -59,7 +59,7 @@ func startServers(t *testing.T, real *redis.Server, directives ...string) *serve
 // TestAgainstRedisAlone compares with a server that is in no cluster: it has databases, and does
 // not mind keys of several slots.
 func TestAgainstRedisAlone(t *testing.T) {
-	s := startServers(t, redis.StartAlone(t), "--databases", "16", "--cluster-allow-cross-slot",
+	s := startServers(t, redis.Redis7.StartAlone(t), "--databases", "16", "--cluster-allow-cross-slot",
 		"yes")
 	for i, f := range []gen.Family{gen.All(), gen.Scripts()} {
 		t.Run(f.Name, func(t *testing.T) { compareFamily(t, s, f, 2, s.seed*1000+uint64(i)) })
@@ -69,7 +69,7 @@ func TestAgainstRedisAlone(t *testing.T) {
 
 // TestAgainstRedis is one test, so that the processes are started once.
 func TestAgainstRedis(t *testing.T) {
-	s := startServers(t, redis.StartCluster(t))
+	s := startServers(t, redis.Redis7.StartCluster(t))
 	parts := []struct {
 		name    string
 		compare func(*testing.T, *servers)

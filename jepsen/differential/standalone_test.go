@@ -20,7 +20,7 @@ const (
 // commands with keys to its master, with a server that is in no cluster. Keys are in any slots.
 func TestStandalonePortAgainstRedis(t *testing.T) {
 	const replica = 1
-	s := &servers{redis: redis.StartAlone(t).Addr, seed: tier.Seed(defaultSeed),
+	s := &servers{redis: redis.Redis7.StartAlone(t).Addr, seed: tier.Seed(defaultSeed),
 		called: map[string]bool{}, standalone: true}
 	ours := newNodes(t, 2, "--appendfsync", "no")
 	ours.Standalone = true

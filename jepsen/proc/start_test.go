@@ -74,7 +74,7 @@ func failingStarts(t *testing.T, server string) {
 		strconv.Itoa(busPort), "address already in use", "choose another one")
 	_ = bus.Close()
 	ends(t, "an unknown directive", server, t.TempDir(), listening(c, 1, "--no-such-thing", "x"),
-		"*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***", ">>> 'no-such-thing",
+		"*** FATAL CONFIG FILE ERROR (Redis 7.4.7) ***", ">>> 'no-such-thing",
 		"Bad directive or wrong number of arguments")
 	file := filepath.Join(t.TempDir(), "redis.conf")
 	if err := os.WriteFile(file, []byte("port 7000\nmaxclients many\n"), 0o644); err != nil {

@@ -14,8 +14,9 @@ import (
 // installs it in a directory of that name.
 type Newer string
 
-// The two successors of Version.
+// The successors of Version. Redis7 is the one that Redoubt says it is.
 const (
+	Redis7  Newer = "redis-server-7.4.7"
 	Valkey9 Newer = "valkey-server-9.1.0"
 	Redis8  Newer = "redis-server-8.8.0"
 )
@@ -24,6 +25,12 @@ const (
 func (n Newer) StartCluster(t testing.TB, args ...string) *Server {
 	t.Helper()
 	return startCluster(t, n.Path(t, "redis-server"), args)
+}
+
+// StartAlone is the function StartAlone for this server.
+func (n Newer) StartAlone(t testing.TB, args ...string) *Server {
+	t.Helper()
+	return n.Start(t, alone(args)...)
 }
 
 // Start is the function Start for this server.

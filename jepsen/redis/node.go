@@ -33,12 +33,23 @@ type Node struct {
 // StartNode starts one without slots.
 func StartNode(t *testing.T, options ...string) *Node {
 	t.Helper()
-	server := Start(t, append([]string{
+	return startNode(t, installed(t), options)
+}
+
+// StartNode is the function StartNode for this server.
+func (n Newer) StartNode(t *testing.T, options ...string) *Node {
+	t.Helper()
+	return startNode(t, n.Path(t, "redis-server"), options)
+}
+
+func startNode(t *testing.T, program string, options []string) *Node {
+	t.Helper()
+	server := start(t, program, append([]string{
 		"--bind", "127.0.0.1", "--save", "", "--cluster-enabled", "yes",
 		"--cluster-node-timeout", "2000", "--cluster-require-full-coverage", "no",
 		"--enable-debug-command", "yes",
 		"--slowlog-log-slower-than", "-1",
-	}, options...)...)
+	}, options...))
 	conn, err := net.Dial("tcp", server.Addr)
 	if err != nil {
 		t.Fatal(err)

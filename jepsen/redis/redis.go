@@ -1,7 +1,7 @@
 // Package redis starts real redis-servers for tests that compare with them.
 //
-// A test is skipped without redis-server, and with another version than the one that Redoubt
-// follows. `make test` says so at its end, and CI then fails.
+// A test is skipped without redis-server, and with another version than Version.
+// `make test` says so at its end, and CI then fails.
 package redis
 
 import (
@@ -19,7 +19,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/client"
 )
 
-// Version is the version that Redoubt follows; others answer differently.
+// Version is Debian's, the oldest that loads Redoubt's files. Replies are compared with Redis7.
 const Version = "7.0.15"
 
 const (
@@ -57,8 +57,12 @@ func start(t testing.TB, program string, args []string) *Server {
 // StartAlone runs a server that is in no cluster, and so has databases.
 func StartAlone(t testing.TB, args ...string) *Server {
 	t.Helper()
-	return Start(t, append([]string{"--bind", "127.0.0.1", "--save", "",
-		"--enable-debug-command", "yes", "--slowlog-log-slower-than", "-1"}, args...)...)
+	return Start(t, alone(args)...)
+}
+
+func alone(args []string) []string {
+	return append([]string{"--bind", "127.0.0.1", "--save", "",
+		"--enable-debug-command", "yes", "--slowlog-log-slower-than", "-1"}, args...)
 }
 
 // StartCluster runs a node of a cluster that has all slots to itself, and one database. Its slow

@@ -32,6 +32,10 @@ func LengthBytes(n int) int {
 //	StreamConsumers  how many follow
 //	StreamConsumer   when seen, entries pending for it; text: the name
 //	StreamOwned      id of an entry that is pending for it
+//	StreamActive     when a consumer was active, position of its group; text: its name
+//
+// The StreamActive parts come behind all groups, and only for consumers that were not active when
+// they were last seen. The time of one that never was is -1.
 //
 // An id is two numbers. Files of Redis before 7.0 lack some fields: a head's first id, highest
 // deleted id and entries ever added are then 0, and a group's entries read is -2 (-1 means
@@ -48,6 +52,10 @@ const (
 	StreamConsumers
 	StreamConsumer
 	StreamOwned
+	_ // three kinds stand only in the changes of a stream, which package keyspace makes
+	_
+	_
+	StreamActive
 )
 
 const (

@@ -2,6 +2,7 @@ package rdb
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 
@@ -9,6 +10,18 @@ import (
 )
 
 const idBytes = 16
+
+// The form of streams that Redis 7.0 loads has no place for the active times of consumers. So each
+// follows the value as an auxiliary field, which Redis skips in a file, and does not look at in a
+// payload. Reader takes these fields as a part of the value. They hold the time, the position of
+// the group and the consumer's name.
+const (
+	auxActive  = "redoubt-active"
+	activeHead = "\xfa\x0e" + auxActive // opAux, and the name's length
+)
+
+// IsOwnStream reports whether a payload has a stream in the form that Dump gives it.
+func IsOwnStream(payload []byte) bool { return len(payload) > 0 && payload[0] == typeStream2 }
 
 // streamPart writes a part of a stream.
 func (w *Writer) streamPart(e Element) {
@@ -28,6 +41,11 @@ func (w *Writer) streamPart(e Element) {
 		w.length(n[1])
 	case layout.StreamOwned:
 		w.id(n[0], n[1])
+	case layout.StreamActive:
+		w.bytes([]byte(activeHead))
+		w.length(uint64(idBytes + len(e.A)))
+		w.id(n[0], n[1])
+		w.bytes(e.A)
 	case layout.StreamNodes, layout.StreamHead, layout.StreamGroup, layout.StreamConsumers:
 		if part == layout.StreamGroup {
 			w.string(e.A)
@@ -66,7 +84,45 @@ func (r *Reader) stream(k Key, valueType byte) error {
 	if valueType >= typeStream4 {
 		s.skipProducers()
 	}
+	for _, a := range s.active {
+		s.emit(layout.StreamActive, []byte(a.name), a.at, a.group)
+	}
+	for valueType == typeStream2 && s.follows(activeHead) {
+		s.activeField()
+	}
 	return s.err
+}
+
+// follows takes the next bytes if they are those of head.
+func (s *streamReader) follows(head string) bool {
+	if s.err != nil {
+		return false
+	}
+	for i := range len(head) { // no further than needed: a replica's link may pause behind a file
+		if err := s.src.need(i + 1); err != nil {
+			if !errors.Is(err, ErrTruncated) {
+				s.err = err
+			}
+			return false
+		}
+		if s.src.buf[s.src.pos+i] != head[i] {
+			return false
+		}
+	}
+	s.src.pos += len(head)
+	return true
+}
+
+// activeField reads the value of an auxActive field.
+func (s *streamReader) activeField() {
+	s.fail(s.readText())
+	if s.err == nil && len(s.a) < idBytes {
+		s.err = corrupt("a consumer's active time has %d bytes", len(s.a))
+	}
+	if s.err == nil {
+		at, group := binary.BigEndian.Uint64(s.a), binary.BigEndian.Uint64(s.a[8:])
+		s.emit(layout.StreamActive, s.a[idBytes:], at, group)
+	}
 }
 
 // skipProducers skips the state with which Redis 8.6 detects duplicate entries from producers.
@@ -93,6 +149,14 @@ type streamReader struct {
 	live      uint64 // entries, as the nodes so far say; counted only if the Reader mends
 	err       error
 	part      [layout.StreamPartBytes]byte
+
+	groups uint64       // read so far
+	active []activeTime // for the StreamActive parts
+}
+
+type activeTime struct {
+	name      string
+	at, group uint64
 }
 
 func (s *streamReader) node() {
@@ -151,13 +215,16 @@ func (s *streamReader) group() {
 	if s.err == nil && pending != 0 {
 		s.err = corrupt("pending entries of a stream without a consumer")
 	}
+	s.groups++
 }
 
 func (s *streamReader) consumer() (owned uint64) {
 	s.fail(s.readText())
 	seen := s.fixed()
 	if s.valueType >= typeStream3 {
-		s.fixed() // the consumer's active time
+		if at := s.fixed(); at != seen && s.err == nil {
+			s.active = append(s.active, activeTime{string(s.a), at, s.groups})
+		}
 	}
 	owned = s.length()
 	s.emit(layout.StreamConsumer, s.a, seen, owned)

@@ -51,8 +51,8 @@ func aclCommands() []front {
 	cat.computes = true
 	return family(container,
 		cat,
-		sub("deluser", -3, command.Admin, "6.0.0", "Deletes users and closes their connections",
-			"O(N) for N users", aclDelUser),
+		onAllNodes(sub("deluser", -3, command.Admin, "6.0.0",
+			"Deletes users and closes their connections", all, aclDelUser)),
 		dryRun,
 		sub("genpass", -2, 0, "6.0.0", "Makes a random password", "O(1)", aclGenPass),
 		sub("getuser", 3, command.Admin, "6.0.0", "Describes a user",
@@ -64,8 +64,9 @@ func aclCommands() []front {
 			all, aclLoad),
 		sub("log", -2, command.Admin, "6.0.0", "Shows what was refused",
 			"O(N) for N entries", aclLogCommand),
-		sub("save", 2, command.Admin, "6.0.0", "Writes the users into the ACL file", all, aclSave),
-		setUser,
+		onAllNodes(sub("save", 2, command.Admin, "6.0.0", "Writes the users into the ACL file",
+			all, aclSave)),
+		onAllNodes(setUser),
 		sub("users", 2, command.Admin, "6.0.0", "Lists the names of all users", all, aclUsers),
 		sub("whoami", 2, 0, "6.0.0", "Tells which user this connection is", "O(1)", aclWhoAmI),
 		helpFront("acl", "6.0.0",
@@ -332,6 +333,8 @@ func aclLogCommand(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 	s.accounts.log.Write(w, count)
 }
 
+const deniedObjectF = "User %s has no permissions to access the '%s' %s"
+
 func aclDryRun(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 	u, request := s.users().named[string(args[2])], args[3:]
 	if u == nil {
@@ -351,11 +354,10 @@ func aclDryRun(s *Server, _ *Conn, args [][]byte, w *resp.Writer) {
 	case acl.Allowed:
 		w.OK()
 	case acl.DeniedCommand:
-		w.BulkString("This user has no permissions to run the '" + spec.Name + "' command")
+		w.BulkString(denialText(why, u, spec))
 	case acl.DeniedKey:
-		w.BulkString("This user has no permissions to access the '" + string(request[at]) + "' key")
+		w.BulkString(fmt.Sprintf(deniedObjectF, u.Name, request[at], "key"))
 	default:
-		w.BulkString("This user has no permissions to access the '" + string(request[at]) +
-			"' channel")
+		w.BulkString(fmt.Sprintf(deniedObjectF, u.Name, request[at], "channel"))
 	}
 }

@@ -63,7 +63,7 @@ func keyedCommands() []string {
 // What users may do with the keys of a command is what Redis lets them.
 func TestKeysOfUsers(t *testing.T) {
 	t.Parallel()
-	real := redis.StartNode(t)
+	real := redis.Redis7.StartNode(t)
 	users := [][]string{
 		{"all", "~*"}, {"none"}, {"apart", "%R~r", "%W~w", "~b", "&b"},
 		{"reader", "%R~*"}, {"writer", "%W~*"}, {"narrow", "~r", "~b"}, {"other", "~w", "&w"},

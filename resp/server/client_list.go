@@ -235,16 +235,14 @@ func (c *Conn) line(self *Conn) string {
 	}
 	channels, patterns, sharded := c.hub.Counts(c)
 	line := fmt.Sprintf("id=%d addr=%v laddr=%v fd=-1 name=%s age=%d idle=%d flags=%s db=%d "+
-		"sub=%d psub=%d ssub=%d multi=%d qbuf=%d qbuf-free=%d argv-mem=0 multi-mem=0 rbs=0 rbp=0 "+
-		"obl=0 oll=%d omem=%d tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d",
+		"sub=%d psub=%d ssub=%d multi=%d watch=%d qbuf=%d qbuf-free=%d argv-mem=0 multi-mem=0 "+
+		"rbs=0 rbp=0 obl=0 oll=%d omem=%d tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d "+
+		"lib-name=%s lib-ver=%s",
 		c.id, c.nc.RemoteAddr(), c.nc.LocalAddr(), head(*h.name.Load()), h.age(), seconds(h.idle()),
 		h.flagLetters(), h.database.Load(),
-		channels, patterns, sharded, h.queued.Load(), request, free, pieces, unsent, h.memory.Load(),
-		last, h.userName(), h.redirection(), h.proto.Load())
-	name, version := head(*h.libName.Load()), head(*h.libVer.Load())
-	if name != "" || version != "" {
-		line += " lib-name=" + name + " lib-ver=" + version
-	}
+		channels, patterns, sharded, h.queued.Load(), h.watched.Load(), request, free, pieces, unsent,
+		h.memory.Load(), last, h.userName(), h.redirection(), h.proto.Load(),
+		head(*h.libName.Load()), head(*h.libVer.Load()))
 	if capa := h.capaLetters(); capa != "" {
 		line += " capa=" + capa
 	}

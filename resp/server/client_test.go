@@ -26,11 +26,12 @@ func TestClientList(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		got := a.do("CLIENT LIST")
 		want := "id=1 addr=127.0.0.1:5555 laddr=pipe fd=-1 name= age=5 idle=0 flags=N db=0 sub=0 " +
-			"psub=0 ssub=0 multi=-1 qbuf=13 qbuf-free=4083 argv-mem=0 multi-mem=0 rbs=0 rbp=0 " +
-			"obl=0 oll=0 omem=0 tot-mem=4096 events=r cmd=client|list user=default redir=-1 " +
-			"resp=2\nid=2 addr=pipe laddr=pipe fd=-1 name=bee age=5 idle=5 flags=xre db=9 sub=0 " +
-			"psub=0 ssub=0 multi=1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 " +
-			"oll=0 omem=0 tot-mem=4751 events=r cmd=set user=default redir=-1 resp=3 " +
+			"psub=0 ssub=0 multi=-1 watch=0 qbuf=13 qbuf-free=4083 argv-mem=0 multi-mem=0 rbs=0 " +
+			"rbp=0 obl=0 oll=0 omem=0 tot-mem=4096 events=r cmd=client|list user=default redir=-1 " +
+			"resp=2 lib-name= lib-ver=\n" +
+			"id=2 addr=pipe laddr=pipe fd=-1 name=bee age=5 idle=5 flags=xre db=9 sub=0 " +
+			"psub=0 ssub=0 multi=1 watch=1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 " +
+			"rbp=0 obl=0 oll=0 omem=0 tot-mem=4751 events=r cmd=set user=default redir=-1 resp=3 " +
 			"lib-name=go-x lib-ver=1.2\n"
 		if _, body, _ := strings.Cut(got, "|"); strings.TrimSuffix(body, "|") != want &&
 			got != want {

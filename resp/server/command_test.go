@@ -101,7 +101,7 @@ func notInRedis() []string {
 // TestMissingCommands finds the commands of a real server that are not there.
 func TestMissingCommands(t *testing.T) {
 	t.Parallel()
-	real, d := redis.StartNode(t), newDesk(t)
+	real, d := redis.Redis7.StartNode(t), newDesk(t)
 	names := func(raw string) (out []string) {
 		for _, name := range parseRaw(raw).([]any) {
 			container, _, _ := strings.Cut(name.(string), "|")
@@ -117,12 +117,10 @@ func TestMissingCommands(t *testing.T) {
 	}
 }
 
-// newer returns what Redis 7.0 says of a command, with the arity that the command has got since
-// then.
-func newer(name, info string) string {
-	switch name {
-	case "zrank", "zrevrank": // WITHSCORE, since 7.2
-		return strings.Replace(info, name+" 3 ", name+" -3 ", 1)
+// declared returns what Redis says of a command, with the departure of docs/divergence.md.
+func declared(name, info string) string {
+	if name == "wait" {
+		return strings.Replace(info, "[+blocking]", "[+blocking +noscript]", 1)
 	}
 	return info
 }
@@ -131,7 +129,7 @@ func newer(name, info string) string {
 // server. Arguments and history have tests of their own; summaries and complexities are our words.
 func TestSpecsAreRedis(t *testing.T) {
 	t.Parallel()
-	real := redis.StartNode(t)
+	real := redis.Redis7.StartNode(t)
 	real.Ask("HELLO", "3")
 	d := newDesk(t)
 	d.proto = 3
@@ -141,7 +139,7 @@ func TestSpecsAreRedis(t *testing.T) {
 			continue
 		}
 		got, want := parseRaw(d.ask("COMMAND", "INFO", name)), parseRaw(real.Ask("COMMAND", "INFO", name))
-		if fmt.Sprint(withoutSubs(got)) != newer(name, fmt.Sprint(withoutSubs(want))) {
+		if fmt.Sprint(withoutSubs(got)) != declared(name, fmt.Sprint(withoutSubs(want))) {
 			t.Errorf("COMMAND INFO %s:\n%v\nRedis:\n%v", name, got, want)
 		}
 		skip := []string{"arguments", "history", "subcommands", "summary", "complexity"}
@@ -163,7 +161,8 @@ func withoutSubs(reply any) any {
 	return one[:len(one)-1]
 }
 
-// TestArgumentsAreRedis compares the arguments that COMMAND DOCS documents.
+// TestArgumentsAreRedis compares the arguments that COMMAND DOCS documents. Their names and
+// nesting are those of Redis 7.0.
 func TestArgumentsAreRedis(t *testing.T) {
 	t.Parallel()
 	real := redis.StartNode(t)
@@ -182,7 +181,7 @@ func TestArgumentsAreRedis(t *testing.T) {
 	}
 }
 
-// withoutNewer returns a list of arguments in RESP3 byte for byte, but for the arguments whose
+// withoutNewer returns arguments in RESP3 byte for byte, but for display_text and those whose
 // "since" is newer than 7.0.
 func withoutNewer(list string) string {
 	if list == "" {
@@ -196,6 +195,9 @@ func withoutNewer(list string) string {
 			switch fields[i] {
 			case "$5\r\nsince\r\n":
 				newer = strings.Fields(fields[i+1])[1] > "7.1"
+			case "$12\r\ndisplay_text\r\n":
+				head = fmt.Sprintf("%%%d\r", len(fields)/2-1)
+				fields[i], fields[i+1] = "", ""
 			case "$9\r\narguments\r\n":
 				fields[i+1] = withoutNewer(fields[i+1])
 			}
@@ -250,7 +252,7 @@ func TestNewerArguments(t *testing.T) {
 // TestHistoryIsRedis compares which versions have changed each command. The texts are our own.
 func TestHistoryIsRedis(t *testing.T) {
 	t.Parallel()
-	real := redis.StartNode(t)
+	real := redis.Redis7.StartNode(t)
 	d := newDesk(t)
 	versions := func(name, docs string) (out []string) {
 		docs, _, _ = strings.Cut(docs, "|$11|subcommands|")
@@ -274,9 +276,6 @@ func TestHistoryIsRedis(t *testing.T) {
 	for _, name := range parseRaw(real.Ask("COMMAND", "LIST")).([]any) {
 		name := name.(string)
 		want := versions(name, real.Ask("COMMAND", "DOCS", name))
-		if name == "zrank" || name == "zrevrank" {
-			want = []string{"7.2.0"} // WITHSCORE
-		}
 		if got := versions(name, d.ask("COMMAND", "DOCS", name)); !slices.Equal(got, want) {
 			t.Errorf("%s: %q, Redis: %q", name, got, want)
 		}
@@ -290,7 +289,7 @@ func containers() []string {
 
 func TestSubcommandsAreRedis(t *testing.T) {
 	t.Parallel()
-	real := redis.StartNode(t)
+	real := redis.Redis7.StartNode(t)
 	d := newDesk(t)
 	for _, container := range append(containers(), "acl") {
 		names := func(raw string) (out []string) {
@@ -313,7 +312,7 @@ func TestSubcommandsAreRedis(t *testing.T) {
 // TestCommandIsRedis compares the other replies of COMMAND, for commands that both servers have.
 func TestCommandIsRedis(t *testing.T) {
 	t.Parallel()
-	real := redis.StartNode(t)
+	real := redis.Redis7.StartNode(t)
 	d := newDesk(t)
 	for begin, ends := range map[string][]string{
 		"COMMAND": {" FOO", " COUNT x"},
@@ -354,7 +353,7 @@ func TestCommandIsRedis(t *testing.T) {
 // TestDebugIsRedis compares DEBUG's examples of all types, and keys that it makes.
 func TestDebugIsRedis(t *testing.T) {
 	t.Parallel()
-	real := redis.StartNode(t)
+	real := redis.Redis7.StartNode(t)
 	d := newDesk(t)
 	for _, proto := range []int{2, 3} {
 		d.proto = proto

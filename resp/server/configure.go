@@ -39,15 +39,15 @@ func configCommands() []front {
 			Complexity: "O(N) for N arguments",
 			Tips:       []string{"request_policy:all_nodes", "response_policy:all_succeeded"},
 		}},
-		front{run: configResetStat, spec: &command.Spec{
+		onAllNodes(front{run: configResetStat, spec: &command.Spec{
 			Name: "resetstat", Arity: 2, Flags: flagsServer, Since: "2.0.0",
 			Summary: "Sets the counters of INFO to zero", Complexity: "O(1)",
-		}},
-		front{run: configRewrite, spec: &command.Spec{
+		}}),
+		onAllNodes(front{run: configRewrite, spec: &command.Spec{
 			Name: "rewrite", Arity: 2, Flags: flagsServer, Since: "2.8.0",
 			Summary:    "Writes the present directives into the config file",
 			Complexity: "O(1)",
-		}},
+		}}),
 		helpFront("config", "5.0.0",
 			"GET <pattern> [<pattern> ...]",
 			" Show the directives that match glob-style patterns, and their values.",

@@ -85,7 +85,7 @@ func TestClientThatFindsItsUserDeleted(t *testing.T) {
 
 // A command that waits for the client's earlier writes does not run if its right is gone by then.
 func TestCommandBehindAWrite(t *testing.T) {
-	const kill, denied = "CLIENT KILL USER me", "-NOPERM this user has no permissions to run the "
+	const kill, denied = "CLIENT KILL USER me", "-NOPERM User me has no permissions to run the "
 	for _, tc := range []struct{ stop, request, want string }{
 		{"ACL DELUSER me", "CONFIG GET masterauth", "<closed>"},
 		{"ACL SETUSER me -@all", "PUBLISH c m", denied + "'publish' command|"},
@@ -143,7 +143,7 @@ func TestSyncThatWaitsForOthers(t *testing.T) {
 		}
 		c.do("SYNC")
 		f.dial().do("ACL SETUSER me -sync")
-		c.wantInTheEnd(t, "-NOPERM this user has no permissions to run the 'sync' command|")
+		c.wantInTheEnd(t, "-NOPERM User me has no permissions to run the 'sync' command|")
 	})
 }
 

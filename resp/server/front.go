@@ -228,7 +228,7 @@ func writeHelp(w *resp.Writer, container string, lines []string) {
 		w.SimpleString(line)
 	}
 	w.SimpleString("HELP")
-	w.SimpleString("    Prints this help.")
+	w.SimpleString("    Print this help.")
 }
 
 // subSyntax answers a wrong number of arguments that the arity does not catch.
@@ -286,4 +286,10 @@ func commandCommands() []front {
 		helpFront("command", "5.0.0", describe.Help()...))...)
 	all[0].run = runs(describe.Info)
 	return all
+}
+
+// onAllNodes tips clients of a cluster off to send a command to every node.
+func onAllNodes(f front) front {
+	f.spec.Tips = []string{"request_policy:all_nodes", "response_policy:all_succeeded"}
+	return f
 }

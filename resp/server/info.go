@@ -10,6 +10,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
+	"github.com/redoubtdb/redoubt/resp/server/acl"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/resp/server/health"
 	"github.com/redoubtdb/redoubt/resp/server/info"
@@ -63,6 +64,7 @@ func (s *Server) Info() *info.Data {
 	}
 	d.Loading = s.loads(false)
 	d.Channels.Plain, d.Channels.Patterns, d.Channels.Sharded = s.hub.Sizes()
+	d.Subscribers, d.Watching = s.hub.Subscribers(), s.watching.Load()
 	s.tracked.addTo(d)
 	s.remote.tracked.addTo(d)
 	d.Programs = s.programs()
@@ -106,6 +108,9 @@ type Stats struct {
 	Unknown      atomic.Int64 // requests with unknown outcome
 	Evicted      atomic.Int64 // clients closed because of maxmemory-clients
 	OutputClosed atomic.Int64 // clients dropped because of the output buffer limit
+	QueryClosed  atomic.Int64 // and because of the query buffer limit
+
+	Denied [acl.DeniedLogin + 1]atomic.Int64 // by acl.Denial
 }
 
 // counters returns the current values of the counters.
@@ -121,6 +126,12 @@ func (s *Server) counters() info.Counters {
 		EvictedKeys: int64(keys.Evicted), ExcessNanos: keys.ExcessNanos,
 		ExpiryNanos: keys.Expiry.Nanos, FullTicks: int64(keys.Expiry.FullTicks),
 		Saves: saves.Saves, Rewrites: saves.Rewrites,
+		QueryClosed: stats.QueryClosed.Load(), ExpiredFields: int64(keys.ExpiredFields),
+		EvictedScripts: s.scripts.Cache.Evicted(),
+		Denied: info.Denied{
+			Logins: stats.Denied[acl.DeniedLogin].Load(), Commands: stats.Denied[acl.DeniedCommand].Load(),
+			Keys: stats.Denied[acl.DeniedKey].Load(), Channels: stats.Denied[acl.DeniedChannel].Load(),
+		},
 	}
 }
 

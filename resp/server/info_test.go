@@ -43,14 +43,15 @@ func TestInfoHasWhatToolsRead(t *testing.T) {
 	t.Parallel()
 	d := newDesk(t, "--maxmemory", "1gb", "--port", "7000")
 	d.inspect.keys = map[uint16][]string{1: {"a", "b"}}
-	d.inspect.databases = []info.Database{{Number: 7, Keys: 5, Expires: 3}}
+	d.inspect.databases = []info.Database{{Number: 7, Keys: 5, Expires: 3, TimedHashes: 2}}
 	d.inspect.persistence = info.Persistence{LastSave: time.Unix(99, 0),
 		LastSaveTook: 3 * time.Second, ChangesSince: 5, LogBytes: 7}
 	fields, _ := d.infoFields("everything")
 	for name, want := range map[string]string{
-		"redis_version": "7.0.15", "redis_mode": "cluster", "tcp_port": "7000", "role": "master",
+		"redis_version": "7.4.7", "redis_mode": "cluster", "tcp_port": "7000", "role": "master",
 		"connected_slaves": "0", "cluster_enabled": "1",
-		"db0": "keys=2,expires=0,avg_ttl=0", "db7": "keys=5,expires=3,avg_ttl=0",
+		"db0":       "keys=2,expires=0,avg_ttl=0,subexpiry=0",
+		"db7":       "keys=5,expires=3,avg_ttl=0,subexpiry=2",
 		"maxmemory": "1073741824", "maxmemory_human": "1.00G", "maxmemory_policy": "noeviction",
 		"process_memory_limit": "0", "used_memory_limit": "1073741824",
 		"loading":            "0",

@@ -299,6 +299,8 @@ type KeyStats struct {
 	Expiry       fsm.Expiry
 	Pause        fsm.Pause // of expiry, as the group's log has it
 
+	ExpiredFields uint64 // of hashes
+
 	// For how long the keys have taken more than maxmemory: in all, and since they last took less.
 	ExcessNanos, CurrentExcessNanos int64
 }

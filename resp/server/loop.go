@@ -622,6 +622,7 @@ func (c *Conn) look() (hasWork bool, err error) {
 	why := c.loop.state.And(^uint32(stateMore | stateRest))
 	cfg := c.srv.cfg.Load()
 	if int64(c.in.waiting()) > cfg.Clients.QueryLimit {
+		c.srv.stats.QueryClosed.Add(1)
 		return false, errQueryLimit
 	}
 	notified := c.notified.Load()

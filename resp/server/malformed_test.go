@@ -11,7 +11,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 )
 
-// The tests in this file send bytes to this server and to a real redis-server 7.0.15, each talk on
+// The tests in this file send bytes to this server and to a real redis-server 7.4.7, each talk on
 // a connection of its own of which the client then closes its side, and want the same bytes back.
 // The talks are made from the grammar rather than listed: every number in every place with every
 // end of line, every type byte, every cut.
@@ -21,7 +21,7 @@ type pair struct{ ours, redis string }
 
 func startPair(t *testing.T) pair {
 	t.Helper()
-	real := redis.StartCluster(t)
+	real := redis.Redis7.StartCluster(t)
 	f := newFixture(t)
 	t.Cleanup(f.close)
 	return pair{ours: f.listen(), redis: real.Addr}

@@ -39,7 +39,7 @@ func TestMonitorIsRedis(t *testing.T) {
 		[]slotmap.Range{{Start: 0, End: slotmap.SlotCount - 1}}); err != nil {
 		t.Fatal(err)
 	}
-	want := monitored(t, redis.StartCluster(t).Addr, lines)
+	want := monitored(t, redis.Redis7.StartCluster(t).Addr, lines)
 	if got := monitored(t, toys.nodes[0].addr(), lines); got != want {
 		t.Errorf("got\n%s\nRedis\n%s", got, want)
 	}

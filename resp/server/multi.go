@@ -121,7 +121,6 @@ func (tx *transaction) end() {
 	c.addMemory(-tx.memory)
 	*tx = transaction{c: c}
 	c.shared.queued.Store(-1)
-	c.shared.watched.Store(0)
 }
 
 // inExec reports whether what runs now is part of a transaction.

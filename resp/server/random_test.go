@@ -79,7 +79,7 @@ func (f *fixture) converse(lines []string, sizes []int) string {
 // deleted again counts as unchanged.
 func TestRandomPipelinesOfRedis(t *testing.T) {
 	const rounds, longest = 300, 60
-	addr := redis.StartCluster(t).Addr
+	addr := redis.Redis7.StartCluster(t).Addr
 	commands := slices.DeleteFunc(randomCommands(), func(c string) bool {
 		name, _, _ := strings.Cut(c, " ")
 		return slices.Contains([]string{"KEYS", "OBJECT", "EVAL", "EVALSHA", "EVAL_RO", "SCRIPT",

@@ -47,7 +47,8 @@ func roleCommands() []front {
 			Complexity: "O(1)",
 		}},
 		{run: wait, quick: true, joins: wantsNoCopies, spec: &command.Spec{
-			Name: "wait", Arity: 3, Flags: command.NoScript, Since: "3.0.0", Group: "generic",
+			Name: "wait", Arity: 3, Since: "3.0.0", Group: "generic",
+			Flags:      command.NoScript | command.Blocking,
 			Also:       []string{"connection"},
 			Summary:    "Waits until replicas have what this connection has written",
 			Complexity: "O(1)",

@@ -77,7 +77,7 @@ func TestStrangersCompileNothing(t *testing.T) {
 		const script = "*3\r\n$4\r\nEVAL\r\n$8\r\n#!lua\nxy\r\n$1\r\n0\r\n"
 		c.send(script + "AUTH low y\r\n" + script)
 		want := "-NOAUTH Authentication required.|+OK|" +
-			"-NOPERM this user has no permissions to run the 'eval' command|"
+			"-NOPERM User low has no permissions to run the 'eval' command|"
 		if got := c.take(); got != want {
 			t.Errorf("got %q", got)
 		}

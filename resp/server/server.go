@@ -165,6 +165,7 @@ type Server struct {
 	purged    atomic.Int64 // when MEMORY PURGE last did something
 
 	blocked      atomic.Int64 // clients with flagBlocked
+	watching     atomic.Int64 // clients that watch a key
 	backlogs     backlogs     // see output.go
 	clientMemory atomic.Int64 // bytes that all clients hold (client_list.go)
 	replyMemory  atomic.Int64 // bytes of long replies that are still being made (replyBudget)

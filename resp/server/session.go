@@ -67,14 +67,15 @@ func connectionCommands() []front {
 	)
 	pingSpec := spec("ping", -1, 0, "connection", "1.0.0", "Answers that the server is there")
 	pingSpec.Tips = []string{"request_policy:all_shards", "response_policy:all_succeeded"}
+	quitSpec := spec("quit", -1, anybody, "connection", "1.0.0", "Closes the connection")
+	quitSpec.DeprecatedSince, quitSpec.ReplacedBy = "7.2.0", "just closing the connection"
 	return []front{
 		{spec: pingSpec, run: ping, pure: true, listening: true},
 		{spec: spec("echo", 2, always, "connection", "1.0.0", "Answers its argument"), run: echo,
 			pure: true},
 		{spec: spec("select", 2, always, "connection", "1.0.0", "Chooses the database"),
 			inline: selectDB, run: selectInExec, selects: true},
-		{spec: spec("quit", -1, anybody, "connection", "1.0.0", "Closes the connection"), run: quit,
-			unqueued: true, listening: true},
+		{spec: quitSpec, run: quit, unqueued: true, listening: true},
 		{spec: spec("reset", 1, anybody, "connection", "6.2.0",
 			"Makes the connection like a new one"), run: reset, unqueued: true, listening: true},
 		{spec: spec("readonly", 1, always, "cluster", "3.0.0",
@@ -175,8 +176,8 @@ func asking(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 const (
 	errHelloOptionF = "ERR Syntax error in HELLO option '%s'"
 	errHelloNoAuth  = "NOAUTH HELLO must be called with the client already authenticated, " +
-		"otherwise the HELLO AUTH <user> <pass> option can be used to authenticate the client " +
-		"and select the RESP protocol version at the same time"
+		"otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the " +
+		"client and select the RESP protocol version at the same time"
 	errClientName = "ERR Client names cannot contain spaces, newlines or special characters."
 )
 
@@ -264,25 +265,22 @@ func (s *Server) findUser(
 	}
 }
 
-// hello takes its options as they come, as Redis does: a name that was set or a password that was
-// right stays so if a later option is wrong.
+// hello changes nothing unless it succeeds.
 func hello(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	proto, text := helloProto(args)
+	var login, name [][]byte
 	for rest := args[min(2, len(args)):]; len(rest) > 0 && text == ""; {
 		switch {
 		case command.EqualFold(rest[0], "AUTH") && len(rest) >= 3:
-			if !c.authenticate(rest[1], rest[2]) {
-				text = resp.ErrWrongPass
-			}
-			rest = rest[3:]
+			login, rest = rest[1:3], rest[3:]
 		case command.EqualFold(rest[0], "SETNAME") && len(rest) >= 2:
-			if text = refuseName(rest[1]); text == "" {
-				c.describeAs(&c.shared.name, string(rest[1]))
-			}
-			rest = rest[2:]
+			text, name, rest = refuseName(rest[1]), rest[1:2], rest[2:]
 		default:
 			text = fmt.Sprintf(errHelloOptionF, rest[0])
 		}
+	}
+	if text == "" && login != nil && !c.authenticate(login[0], login[1]) {
+		text = resp.ErrWrongPass
 	}
 	if text == "" && !c.authenticated() && !c.sentinel {
 		text = errHelloNoAuth
@@ -290,6 +288,9 @@ func hello(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	if text != "" {
 		w.Error(text)
 		return
+	}
+	if name != nil {
+		c.describeAs(&c.shared.name, string(name[0]))
 	}
 	if proto != 0 {
 		c.setProto(proto)

@@ -3,6 +3,7 @@ package server
 import (
 	"net"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -16,11 +17,11 @@ import (
 )
 
 // The files of testdata/sessions are conversations of clients with a server that owns all slots.
-// Each was recorded from redis-server 7.0.15 in cluster mode, with one database; "go test -run
+// Each was recorded from redis-server 7.4.7 in cluster mode, with one database; "go test -run
 // TestSessionsOfRedis -rewrite" records them anew. Those of testdata/alone are of a redis-server
 // that is in no cluster: it has databases, and does not mind keys of several slots.
 //
-// Those of testdata/newer no redis-server 7.0 knows: they follow the documentation of its
+// Those of testdata/newer no redis-server 7.4 knows: they follow the documentation of its
 // successors.
 //
 //	send [conn=<name>]
@@ -63,9 +64,11 @@ func runSessions(t *testing.T, path string, open func() talker) {
 // readable makes replies comparable: numbers given out by the server are masked.
 func readable(replies string) string {
 	replies = strings.ReplaceAll(replies, "\r\n", "\n")
+	replies = strings.ReplaceAll(replies, "version\n$6\n"+redis.Version, "version\n$5\n7.4.7")
 	replies = idOfHello.ReplaceAllString(replies, "id\n:<id>")
 	replies = ageInLog.ReplaceAllString(replies, "age-seconds\n<age>\n")
 	replies = clientInLog.ReplaceAllString(replies, "client-info\n<client>\n")
+	replies = timeInLog.ReplaceAllString(replies, "$1\n:<time>")
 	replies = logged.ReplaceAllString(replies, "*6\n:<id>\n:<time>\n:<value>\n")
 	replies = clientLogged.ReplaceAllString(replies, "<client>\n")
 	replies = rulesOfACL.ReplaceAllStringFunc(replies, func(rules string) string {
@@ -81,6 +84,7 @@ func readable(replies string) string {
 
 var (
 	idOfHello    = regexp.MustCompile(`id\n:\d+`)
+	timeInLog    = regexp.MustCompile(`(timestamp-[a-z-]+)\n:\d+`)
 	ageInLog     = regexp.MustCompile(`age-seconds\n\$\d+\n[0-9.]+\n`)
 	rulesOfACL   = regexp.MustCompile(`[+-]@all( [+-][^ \n)]+)+`) // their order is a hash table's
 	logged       = regexp.MustCompile(`\*6\n:\d+\n:\d+\n:\d+\n`)
@@ -123,14 +127,41 @@ func replaySessions(t *testing.T, files string, options ...string) {
 
 // TestSessionsOfRedis checks that the files say what a real redis-server says.
 func TestSessionsOfRedis(t *testing.T) {
-	compareSessions(t, sessionFiles, redis.StartCluster(t).Addr)
-	compareSessions(t, aloneFiles, redis.StartAlone(t).Addr)
+	addr, older := redis.Redis7.StartCluster(t).Addr, redis.StartCluster(t).Addr
+	compareSessions(t, sessionFiles, addr, map[string][]string{
+		// In these files a reply may be that of Redis 7.0, which docs/divergence.md declares.
+		"acl.txt":              {addr, older}, // how users are shown, and a wrong AUTH in a pipeline
+		"connection.txt":       {addr, older}, // such an AUTH, which 7.4.7 does not answer
+		"blocking_streams.txt": {addr, older}, // a reader is woken for one of its streams
+		"functions.txt":        {older},       // 7.4.7 does not survive it
+	})
+	compareSessions(t, aloneFiles, redis.Redis7.StartAlone(t).Addr, nil)
 }
 
-func compareSessions(t *testing.T, files, addr string) {
+// compareSessions plays the files to the server at addr, or to those that others has for a file.
+// Then one of them must give each reply.
+func compareSessions(t *testing.T, files, addr string, others map[string][]string) {
 	datadriven.Walk(t, files, func(t *testing.T, path string) {
-		dialRedis(t, addr)("FLUSHALL\r\nSCRIPT FLUSH\r\nFUNCTION FLUSH\r\n", "+OK\n+OK\n+OK\n")
-		runSessions(t, path, func() talker { return dialRedis(t, addr) })
+		addrs := others[filepath.Base(path)]
+		if addrs == nil {
+			addrs = []string{addr}
+		}
+		for _, addr := range addrs {
+			dialRedis(t, addr)("FLUSHALL\r\nSCRIPT FLUSH\r\n", "+OK\n+OK\n")
+		}
+		runSessions(t, path, func() talker {
+			var talkers []talker
+			for _, addr := range addrs {
+				talkers = append(talkers, dialRedis(t, addr))
+			}
+			return func(piece, want string) string {
+				var replies []string
+				for _, talk := range talkers {
+					replies = append(replies, talk(piece, want))
+				}
+				return replies[max(slices.Index(replies, want), 0)]
+			}
+		})
 	})
 }
 

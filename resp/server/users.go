@@ -639,13 +639,18 @@ func passPermitted(c *Conn, q *call) string {
 		}
 		c.srv.noteDenied(c, why, context, deniedObject(why, at, q.spec, q.args), c.session.user.Name)
 	}
+	return "NOPERM " + denialText(why, c.session.user, q.spec)
+}
+
+// denialText says why a user may not run a command. It names no key or channel.
+func denialText(why acl.Denial, u *acl.User, spec *command.Spec) string {
 	switch why {
 	case acl.DeniedKey:
-		return resp.ErrNoPermKey
+		return "No permissions to access a key"
 	case acl.DeniedChannel:
-		return resp.ErrNoPermChannel
+		return "No permissions to access a channel"
 	}
-	return fmt.Sprintf(resp.ErrNoPermCommandF, q.spec.Name)
+	return "User " + head(u.Name) + " has no permissions to run the '" + spec.Name + "' command"
 }
 
 // forbiddenAtExec returns the error for a queued command that the user may not run any more, or "".
@@ -746,21 +751,13 @@ func (u caller) May(spec *command.Spec, args [][]byte) bool {
 // Refuse implements command.Caller.
 func (u caller) Refuse(spec *command.Spec, args [][]byte) (text string) {
 	why, at := u.user.Check(spec, args)
-	switch why {
-	case acl.Allowed:
+	if why == acl.Allowed {
 		return ""
-	case acl.DeniedCommand:
-		text = "ERR The user executing the script can't run this command or subcommand"
-	case acl.DeniedKey:
-		text = "ERR The user executing the script can't access at least one of the keys mentioned in " +
-			"the command arguments"
-	case acl.DeniedChannel:
-		text = "ERR The user executing the script can't publish to the channel mentioned in the command"
 	}
 	if u.c != nil { // see ForwardedCaller
 		u.c.srv.noteDenied(u.c, why, "lua", deniedObject(why, at, spec, args), u.user.Name)
 	}
-	return text
+	return "ERR ACL failure in script: " + denialText(why, u.user, spec)
 }
 
 // noteDenied notes for ACL LOG that something was refused.
@@ -771,6 +768,7 @@ func (s *Server) noteDenied(c *Conn, why acl.Denial, context, object, user strin
 // logDenied adds an event to ACL LOG. client describes the connection, as CLIENT LIST does.
 func (s *Server) logDenied(client string, e acl.Event) {
 	e.Object, e.User = head(e.Object), head(e.User)
+	s.stats.Denied[e.Why].Add(1)
 	s.accounts.log.Add(e, head(client), int(s.cfg.Load().Security.ACLLogMax))
 }
 

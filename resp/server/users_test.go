@@ -29,7 +29,7 @@ func TestUsersOfTheConfiguration(t *testing.T) {
 		c.want("-NOAUTH Authentication required.|", "PING")
 		c.want("+OK|+PONG|", "AUTH secret", "PING")
 		c.want("*2|$5|alice|$7|default|", "ACL USERS")
-		c.want("+OK|-NOPERM this user has no permissions to run the 'ping' command|",
+		c.want("+OK|-NOPERM User alice has no permissions to run the 'ping' command|",
 			"AUTH alice a",
 			"PING")
 		c.want("+OK|", "AUTH default secret")
@@ -196,7 +196,7 @@ func TestUserDeletedElsewhere(t *testing.T) {
 		if gone.take() != "<closed>" || again.take() != "<closed>" {
 			t.Error("a connection of a deleted user is open")
 		}
-		stays.want("-NOPERM this user has no permissions to run the 'ping' command|", "PING")
+		stays.want("-NOPERM User stays has no permissions to run the 'ping' command|", "PING")
 		c.want("+PONG|", "PING")
 	})
 }
@@ -469,8 +469,7 @@ func TestSortOfUsers(t *testing.T) {
 			"ACL SETUSER reader on nopass +@all ~{a}list %R~*",
 			"ACL SETUSER writer on nopass +@all ~{a}list %W~*", "RPUSH {a}list 1",
 			"SET {a}1 secret")
-		const denied = "-NOPERM this user has no permissions to access one of the keys used as " +
-			"arguments|"
+		const denied = "-NOPERM No permissions to access a key|"
 		for _, name := range []string{"some", "writer"} {
 			c := f.dial()
 			c.want("+OK|*1|$1|1|", "AUTH "+name+" x", "SORT {a}list BY nosort")
@@ -478,7 +477,7 @@ func TestSortOfUsers(t *testing.T) {
 				"SORT_RO {a}list GET {a}*",
 				"SORT {a}list LIMIT 0 1 BY {a}* STORE {a}list")
 			got := c.do("EVAL \"return redis.call('SORT',KEYS[1],'GET','{a}*')\" 1 {a}list")
-			if !strings.Contains(got, "can't access at least one of the keys") {
+			if !strings.Contains(got, "No permissions to access a key") {
 				t.Errorf("%s: a script gets %q", name, got)
 			}
 		}

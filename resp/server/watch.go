@@ -129,7 +129,7 @@ func (tx *transaction) watchAll(op *fsm.Op, w *resp.Writer) {
 			return
 		}
 	}
-	tx.c.shared.watched.Store(int32(len(tx.watch)))
+	tx.c.showWatched(len(tx.watch))
 	w.OK()
 }
 
@@ -207,7 +207,7 @@ func (tx *transaction) undoWatch(kept int) {
 func unwatch(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	c.tx.forgetWatched(0)
 	c.tx.watch, c.tx.watched = nil, nil
-	c.shared.watched.Store(0)
+	c.showWatched(0)
 	w.OK()
 }
 
@@ -218,6 +218,17 @@ func (tx *transaction) endWatches() {
 		absent.End()
 	}
 	tx.watched = nil
+	tx.c.showWatched(0)
+}
+
+// showWatched tells CLIENT LIST and INFO how many keys the client watches.
+func (c *Conn) showWatched(keys int) {
+	switch was := c.shared.watched.Swap(int32(keys)); {
+	case was == 0 && keys > 0:
+		c.srv.watching.Add(1)
+	case was > 0 && keys == 0:
+		c.srv.watching.Add(-1)
+	}
 }
 
 // impossibleRev is a revision that no key has.

@@ -169,7 +169,7 @@ func (d *digest) BeginKey(k rdb.Key) error {
 func (d *digest) Element(e rdb.Element) error {
 	if d.kind == rdb.Stream { // RESTORE may cut the entries into other nodes
 		switch part, _, _, _ := layout.ReadPart(e.B); part {
-		case layout.StreamNodes:
+		case layout.StreamNodes, layout.StreamActive: // not every server keeps active times
 			return nil
 		case layout.StreamNode:
 			return rdb.StreamEntries(e, func(entry rdb.StreamEntry) error {

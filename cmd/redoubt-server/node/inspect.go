@@ -208,6 +208,7 @@ func (d dataInspector) Stats() server.KeyStats {
 	stats := server.KeyStats{Hits: hits, Misses: misses,
 		Expired: d.agent.Stats.Expired(), Evicted: d.agent.Stats.Evicted(),
 		Loaded: d.agent.Stats.Loaded(), Expiry: d.agent.Stats.Expiry()}
+	stats.ExpiredFields = d.agent.Stats.ExpiredFields()
 	stats.ExcessNanos, stats.CurrentExcessNanos = d.agent.Stats.ExcessNanos()
 	if m := d.shard.Machine(); m != nil {
 		stats.Bytes, stats.Pause = m.Bytes(), m.Pause()
@@ -219,7 +220,7 @@ func (d dataInspector) Databases() (sizes []info.Database) {
 	if m := d.shard.Machine(); m != nil {
 		for _, s := range m.Databases() {
 			sizes = append(sizes, info.Database{Number: s.Database, Keys: s.Keys,
-				Expires: s.Expires, MeanExpiry: s.MeanExpiry})
+				Expires: s.Expires, MeanExpiry: s.MeanExpiry, TimedHashes: s.TimedHashes})
 		}
 	}
 	return sizes

@@ -1,6 +1,9 @@
 package gen
 
 import (
+	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/redoubtdb/redoubt/jepsen/differential/reply"
@@ -10,15 +13,13 @@ import (
 // says why, and is a row of docs/divergence.md.
 func Declared(args []string, want, got reply.Value) bool {
 	switch {
-	// Patterns are allowed in a cluster if the keys are in the same slot, as since Redis 7.4. SORT
-	// may have been called by a script.
-	case strings.Contains(string(want.Raw), "option of SORT denied in Cluster mode."):
-		return true
 	// The encoding of a whole number follows from its bytes with us. Redis keeps the
 	// result of INCRBYFLOAT as text, until it is restarted.
 	case len(args) == 3 && strings.EqualFold(args[0], "OBJECT") &&
 		strings.EqualFold(args[1], "ENCODING"):
 		return want.Text == "embstr" && got.Text == "int" ||
+			// A list or set that has shrunk is shown as if it were new.
+			(want.Text == "quicklist" || want.Text == "hashtable") && got.Text == "listpack" ||
 			// SORT changes the encoding in Redis
 			want.Text == "skiplist" && got.Text == "listpack" ||
 			// SETBIT, BITFIELD and PFADD change the encoding in Redis even if they change nothing
@@ -33,4 +34,30 @@ func Declared(args []string, want, got reply.Value) bool {
 			strings.Contains(string(want.Raw), "\x00") && len(want.Elems) == len(got.Elems)
 	}
 	return false
+}
+
+// withShortScores returns the reply of a command of sorted sets with the fewest digits for each
+// long number. Redis has 17 in ZSCAN of a large set, and elsewhere now and then one too many.
+func withShortScores(args []string, v reply.Value) reply.Value {
+	if !slices.ContainsFunc(args, func(arg string) bool {
+		name := strings.TrimPrefix(strings.ToUpper(arg), "B")
+		return len(name) > len("ZADD") && name[0] == 'Z' || name == "ZADD"
+	}) {
+		return v
+	}
+	if len(v.Elems) > 0 {
+		v.Elems, v.Raw = slices.Clone(v.Elems), fmt.Appendf(nil, "%c%s\r\n", v.Kind, v.Text)
+		for i := range v.Elems {
+			v.Elems[i] = withShortScores(args, v.Elems[i])
+			v.Raw = append(v.Raw, v.Elems[i].Raw...)
+		}
+	} else if f, err := strconv.ParseFloat(v.Text, 64); err == nil && v.Kind != ':' &&
+		(len(v.Text) > 15 || strings.ContainsAny(v.Text, ".e")) {
+		v.Text = strconv.FormatFloat(f, 'g', -1, 64)
+		v.Raw = fmt.Appendf(nil, "%c%s\r\n", v.Kind, v.Text)
+		if v.Kind == '$' {
+			v.Raw = fmt.Appendf(nil, "$%d\r\n%s\r\n", len(v.Text), v.Text)
+		}
+	}
+	return v
 }

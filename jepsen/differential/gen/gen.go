@@ -43,7 +43,8 @@ func (s *Step) Equal(want, got reply.Value) bool {
 	if equal == nil {
 		equal = reply.Exact
 	}
-	return equal(want, got) || Declared(s.Args, want, got)
+	return equal(want, got) || Declared(s.Args, want, got) ||
+		equal(withShortScores(s.Args, want), withShortScores(s.Args, got))
 }
 
 // Families lists the generators of data commands. They share keys, so that a run over

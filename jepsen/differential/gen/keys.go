@@ -140,7 +140,7 @@ func makeScan(g *Gen) Step {
 		case 3:
 			args = append(args, "COUNT", g.OneOf("0", "-1", "abc", "1000"))
 		case 4:
-			args[1] = g.OneOf("0", "+0", "", "abc", " 0", "0 ", "99999999999999999999")
+			args[1] = g.OneOf("0", "+0", "00", "abc", "0x", "0 ", "99999999999999999999")
 		}
 	}
 	return Step{args, reply.Scanned}

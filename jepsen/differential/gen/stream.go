@@ -57,15 +57,28 @@ func lagFamily() Family {
 		{3, func(g *Gen) Step { return g.plain("XTRIM", key, "MAXLEN", itoa(g.IntN(4))) }},
 		{4, func(g *Gen) Step { return g.plain("XDEL", key, id(g)) }},
 		{1, func(g *Gen) Step { return g.plain("XGROUP", "SETID", key, g.group(), id(g)) }},
-		// Redis 8 adds a consumer at a read that gets nothing, and Redis 7.0 does not.
-		{12, func(g *Gen) Step { return without(g.plain("XINFO", "GROUPS", key), "consumers") }},
+		{2, func(g *Gen) Step {
+			return g.plain("XGROUP", "SETID", key, g.group(), g.OneOf("0", "$", id(g)),
+				"ENTRIESREAD", itoa(g.IntN(9)-1))
+		}},
+		{1, func(g *Gen) Step {
+			return g.plain("XGROUP", "CREATE", key, g.group(), id(g), "ENTRIESREAD", itoa(g.IntN(9)))
+		}},
+		{2, func(g *Gen) Step {
+			return g.plain("XSETID", key, id(g), "ENTRIESADDED", itoa(g.IntN(9)), "MAXDELETEDID",
+				g.OneOf("0", id(g)))
+		}},
+		{1, func(g *Gen) Step { return g.plain("XTRIM", key, "MINID", id(g)) }},
+		{14, func(g *Gen) Step { return g.plain("XINFO", "GROUPS", key) }},
 	}}
 }
 
 // withoutTimes lets the times in the replies of a request differ: when a consumer was seen, when an
 // entry was delivered, and how long ago. So may a group's lag and count of entries read, which
-// Redis 7.0 gets wrong after a trim: lagFamily compares those with Redis 8.
-func withoutTimes(s Step) Step { return without(s, "idle", "seen-time", "lag", "entries-read") }
+// Redis 7 gets wrong after a trim: lagFamily compares those with Redis 8.
+func withoutTimes(s Step) Step {
+	return without(s, "idle", "inactive", "seen-time", "active-time", "lag", "entries-read")
+}
 
 // without lets the values of some fields differ, and the times of pending entries.
 func without(s Step, fields ...string) Step {
@@ -88,7 +101,8 @@ func timeless(v reply.Value, fields []string) string {
 	}
 	out := fmt.Sprintf("%c%d", v.Kind, n)
 	for i, e := range v.Elems {
-		if i == rowTime || i > 0 && slices.Contains(fields, v.Elems[i-1].Text) {
+		never := i > 0 && e.Text == "-1" && strings.Contains(v.Elems[i-1].Text, "active")
+		if i == rowTime || i > 0 && slices.Contains(fields, v.Elems[i-1].Text) && !never {
 			out += " time"
 			continue
 		}

@@ -23,7 +23,7 @@ func TestRemovedKeysCountOnce(t *testing.T) {
 		}
 		awaitKeys := func(n int) {
 			t.Helper()
-			want := fmt.Sprintf("keys=%d,expires=0,avg_ttl=0", n)
+			want := fmt.Sprintf("keys=%d,expires=0,avg_ttl=0,subexpiry=0", n)
 			has := func(i int) bool { return c.Info(i, "db0", "INFO", "keyspace") == want }
 			if !sim.Until(time.Minute, func() bool { return c.All(has) }) {
 				t.Fatalf("not all nodes have %s", want)

@@ -21,6 +21,7 @@ func TestAverageTTL(t *testing.T) {
 			t.Helper()
 			for host := range 2 {
 				_, text, _ := strings.Cut(c.Info(host, "db0", "INFO", "keyspace"), "avg_ttl=")
+				text, _, _ = strings.Cut(text, ",")
 				got, err := time.ParseDuration(text + "ms")
 				if err != nil || (got-want).Abs() > want/100 {
 					t.Errorf("host %d: avg_ttl is %q, want %v", host, text, want)

@@ -12,11 +12,14 @@ import (
 type Log struct {
 	mu      sync.Mutex
 	entries []logEntry // the newest first
+	nextID  int64
 }
 
 type logEntry struct {
 	what   Event
 	count  int64
+	id     int64
+	first  time.Time
 	at     time.Time
 	client string
 }
@@ -38,7 +41,7 @@ const (
 // Add records an event. client describes the connection; most is the log's maximum length.
 func (l *Log) Add(event Event, client string, most int) {
 	now := time.Now()
-	e := logEntry{what: event, at: now, client: client}
+	e := logEntry{what: event, first: now, at: now, client: client}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	recent := l.entries[:min(len(l.entries), logLooksBack)]
@@ -46,8 +49,11 @@ func (l *Log) Add(event Event, client string, most int) {
 		return o.what == e.what && now.Sub(o.at) <= logSameMinutes*time.Minute
 	})
 	if i >= 0 {
-		e.count = l.entries[i].count
+		e.count, e.id, e.first = recent[i].count, recent[i].id, recent[i].first
 		l.entries = slices.Delete(l.entries, i, i+1)
+	} else {
+		e.id = l.nextID
+		l.nextID++
 	}
 	e.count++
 	l.entries = slices.Insert(l.entries, 0, e)
@@ -69,7 +75,7 @@ func (l *Log) Write(w *resp.Writer, count int64) {
 	reasons := [...]string{"", "command", "key", "channel", "auth"}
 	w.Array(len(entries))
 	for _, e := range entries {
-		w.Map(7)
+		w.Map(10)
 		w.BulkString("count")
 		w.Int(e.count)
 		w.Pair("reason", reasons[e.what.Why])
@@ -79,5 +85,11 @@ func (l *Log) Write(w *resp.Writer, count int64) {
 		w.BulkString("age-seconds")
 		w.Double(float64(time.Since(e.at).Milliseconds()) / 1000)
 		w.Pair("client-info", e.client)
+		w.BulkString("entry-id")
+		w.Int(e.id)
+		w.BulkString("timestamp-created")
+		w.Int(e.first.UnixMilli())
+		w.BulkString("timestamp-last-updated")
+		w.Int(e.at.UnixMilli())
 	}
 }

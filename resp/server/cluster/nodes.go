@@ -20,12 +20,14 @@ func nodeCommands() []Command {
 			Summary: "Lists the nodes with their roles and slots", Complexity: perNode,
 		}},
 		{Run: (*Handler).slots, Spec: &command.Spec{
-			Name: "slots", Arity: 2, Flags: command.Stale, Since: "3.0.0", Tips: []string{vague},
+			Name: "slots", Arity: 2, Flags: command.Loading | command.Stale, Since: "3.0.0",
+			Tips:    []string{vague},
 			Summary: "Lists the ranges of slots and who serves them", Complexity: perNode,
 			DeprecatedSince: "7.0.0", ReplacedBy: "`CLUSTER SHARDS`",
 		}},
 		{Run: (*Handler).shards, Spec: &command.Spec{
-			Name: "shards", Arity: 2, Flags: command.Stale, Since: "7.0.0", Tips: []string{vague},
+			Name: "shards", Arity: 2, Flags: command.Loading | command.Stale, Since: "7.0.0",
+			Tips:       []string{vague},
 			Summary:    "Lists the groups with their slots and nodes",
 			Complexity: perNode,
 		}},

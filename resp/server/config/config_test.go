@@ -134,7 +134,7 @@ func TestFileIncludeAndStdin(t *testing.T) {
 
 func TestFatalErrors(t *testing.T) {
 	t.Parallel()
-	const head = "\n*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***\n"
+	const head = "\n*** FATAL CONFIG FILE ERROR (Redis 7.4.7) ***\n"
 	dir := t.TempDir()
 	loop := filepath.Join(dir, "loop.conf")
 	bad := filepath.Join(dir, "bad.conf")

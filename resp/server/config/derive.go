@@ -122,7 +122,8 @@ func (c *Config) compact() Compact {
 	return Compact{
 		HashLen: c.int64("hash-max-listpack-entries"), HashValue: c.int64("hash-max-listpack-value"),
 		ZSetLen: c.int64("zset-max-listpack-entries"), ZSetValue: c.int64("zset-max-listpack-value"),
-		SetLen: c.int64("set-max-intset-entries"),
+		SetLen: c.int64("set-max-intset-entries"), TextSetLen: c.int64("set-max-listpack-entries"),
+		TextSetValue: c.int64("set-max-listpack-value"), ListSize: c.int64("list-max-listpack-size"),
 	}
 }
 

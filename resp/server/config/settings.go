@@ -132,6 +132,8 @@ type Compact struct {
 	HashLen, HashValue int64
 	ZSetLen, ZSetValue int64
 	SetLen             int64
+
+	TextSetLen, TextSetValue, ListSize int64
 }
 
 // Stream is how large the nodes of streams get; 0 is no limit.

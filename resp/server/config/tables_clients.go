@@ -92,11 +92,11 @@ func dataDirectives() []directive {
 		memory("hash-max-listpack-value", "64", 0, maxInt64).also("hash-max-ziplist-value").
 			says(noteShown).unless("64"),
 		integer("list-max-listpack-size", "-2", -maxInt32-1, maxInt32).
-			also("list-max-ziplist-size").says(noteEncoding).unless("-2"),
+			also("list-max-ziplist-size").says(noteShown).unless("-2"),
 		integer("list-compress-depth", "0", 0, maxInt32).says(noteEncoding).unless("0"),
 		integer("set-max-intset-entries", "512", 0, maxInt64).says(noteShown).unless("512"),
-		integer("set-max-listpack-entries", "128", 0, maxInt64).says(noteEncoding).unless("128"),
-		memory("set-max-listpack-value", "64", 0, maxInt64).says(noteEncoding).unless("64"),
+		integer("set-max-listpack-entries", "128", 0, maxInt64).says(noteShown).unless("128"),
+		memory("set-max-listpack-value", "64", 0, maxInt64).says(noteShown).unless("64"),
 		integer("zset-max-listpack-entries", "128", 0, maxInt64).also("zset-max-ziplist-entries").
 			says(noteShown).unless("128"),
 		memory("zset-max-listpack-value", "64", 0, maxInt64).also("zset-max-ziplist-value").

@@ -56,4 +56,4 @@ func commitOf(build *debug.BuildInfo, known bool) (hash string, dirty bool) {
 }
 
 // RedisVersion is the version of Redis whose commands, texts and directives the server follows.
-const RedisVersion = "7.0.15"
+const RedisVersion = "7.4.7"

@@ -22,9 +22,9 @@ func TestCommitOf(t *testing.T) {
 func TestVersionLine(t *testing.T) {
 	const pseudo = "v0.3.1-0.20270108120000-0123456789ab"
 	for module, want := range map[string]string{
-		"(devel)": "sha=00000000 (follows Redis 7.0.15)",
-		"v0.3.0":  "sha=00000000 (follows Redis 7.0.15) module=v0.3.0",
-		pseudo:    "sha=01234567 (follows Redis 7.0.15) module=" + pseudo,
+		"(devel)": "sha=00000000 (follows Redis 7.4.7)",
+		"v0.3.0":  "sha=00000000 (follows Redis 7.4.7) module=v0.3.0",
+		pseudo:    "sha=01234567 (follows Redis 7.4.7) module=" + pseudo,
 	} {
 		want = "Redoubt server v=" + Version + " " + want
 		build := &debug.BuildInfo{Main: debug.Module{Version: module}}

@@ -131,6 +131,10 @@ func (a *argument) write(w *resp.Writer) {
 	at, fields := w.Len(), 2
 	w.Pair("name", a.name)
 	w.Pair("type", a.kind)
+	if a.parts == nil {
+		w.Pair("display_text", a.name)
+		fields++
+	}
 	if a.key != "" {
 		n, _ := strconv.Atoi(a.key)
 		writeSigned(w, "key_spec_index", n)

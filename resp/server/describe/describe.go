@@ -61,12 +61,12 @@ func Commands() []Command {
 			Complexity: "O(N) for N commands",
 		}},
 		{Run: getKeys, Spec: &command.Spec{
-			Name: "getkeys", Arity: -4, Flags: flags, Since: "2.8.13",
+			Name: "getkeys", Arity: -3, Flags: flags, Since: "2.8.13",
 			Summary:    "Answers which arguments of a request are keys",
 			Complexity: "O(N) for N arguments",
 		}},
 		{Run: getKeysAndFlags, Spec: &command.Spec{
-			Name: "getkeysandflags", Arity: -4, Flags: flags, Since: "7.0.0",
+			Name: "getkeysandflags", Arity: -3, Flags: flags, Since: "7.0.0",
 			Summary:    "Answers which keys a request uses, and how",
 			Complexity: "O(N) for N arguments",
 		}},

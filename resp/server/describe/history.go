@@ -35,6 +35,7 @@ func writeHistory(w *resp.Writer, changes []change) {
 const historyNotes = `
 acl|getuser 6.2.0 Shows patterns of channels
 acl|getuser 7.0.0 Shows selectors; keys and channels are shown as rules, not as lists
+acl|log 7.2.0 Shows the id of an entry, and when it was made and last counted
 acl|setuser 6.2.0 Takes patterns of channels
 acl|setuser 7.0.0 Takes selectors, and tells reading keys from writing them
 auth 6.0.0 Takes a user's name
@@ -51,6 +52,7 @@ client|kill 2.8.12 Has ID
 client|kill 3.2.0 Knows the type master
 client|kill 5.0.0 Knows the type replica, which was only called slave before
 client|kill 6.2.0 Has LADDR
+client|kill 7.4.0 Has MAXAGE
 client|list 2.8.12 Shows id
 client|list 5.0.0 Has TYPE
 client|list 6.0.0 Shows user
@@ -75,7 +77,11 @@ geoadd 6.2.0 Has CH, NX and XX
 georadius 6.2.0 Has ANY behind COUNT
 georadius 7.0.0 Takes units in capitals
 georadius_ro 6.2.0 Has ANY behind COUNT
+georadius_ro 7.0.0 Takes units in capitals
+georadiusbymember 6.2.0 Has ANY behind COUNT
 georadiusbymember 7.0.0 Takes units in capitals
+georadiusbymember_ro 6.2.0 Has ANY behind COUNT
+georadiusbymember_ro 7.0.0 Takes units in capitals
 geosearch 7.0.0 Takes units in capitals
 geosearchstore 7.0.0 Takes units in capitals
 hdel 2.4.0 Takes several fields
@@ -120,9 +126,11 @@ xadd 7.0.0 Takes ids that name the time only, as 5-*
 xautoclaim 7.0.0 Answers which of the entries had been deleted
 xgroup|create 7.0.0 Has ENTRIESREAD
 xgroup|setid 7.0.0 Has ENTRIESREAD
+xinfo|consumers 7.2.0 Shows inactive; idle counts from the last attempt
 xinfo|groups 7.0.0 Shows entries-read and lag
 xinfo|stream 6.0.0 Has FULL
 xinfo|stream 7.0.0 Shows how many entries there have been, and how far groups are behind
+xinfo|stream 7.2.0 Shows active-time; seen-time is that of the last attempt
 xpending 6.2.0 Has IDLE, and ranges without their ends
 xrange 6.2.0 Takes ranges without their ends
 xrevrange 6.2.0 Takes ranges without their ends

@@ -50,8 +50,10 @@ type Data struct {
 	Commands func() map[string]CommandStats // by name
 	Errors   map[string]int64               // replies by error code
 
-	Blocked    int64        // clients with a command that waits
-	MostUnsent func() int64 // the most bytes that wait for one client
+	Blocked     int64        // clients with a command that waits
+	Subscribers int          // clients with a subscription
+	Watching    int64        // clients with a watched key
+	MostUnsent  func() int64 // the most bytes that wait for one client
 
 	Times       func() map[string]timing.Counts // by command
 	Percentiles func() map[string][]Percentile  // by command
@@ -118,6 +120,7 @@ type Database struct {
 	Number        uint32
 	Keys, Expires int
 	MeanExpiry    int64 // the mean of the times at which keys expire, ms since 1970; 0: none does
+	TimedHashes   int   // of which fields expire
 }
 
 // AddDatabases returns the databases of two groups together. It changes neither list.
@@ -131,6 +134,7 @@ func AddDatabases(a, b []Database) (sum []Database) {
 		}
 		s := &sum[len(sum)-1]
 		s.Keys, s.Expires = s.Keys+d.Keys, s.Expires+d.Expires
+		s.TimedHashes += d.TimedHashes
 		if d.Expires > 0 {
 			share := float64(d.Expires) / float64(s.Expires)
 			s.MeanExpiry += int64(float64(d.MeanExpiry-s.MeanExpiry) * share)
@@ -153,7 +157,14 @@ type Counters struct {
 	ExpiryNanos, FullTicks int64 // see fsm.Expiry
 	ExcessNanos            int64 // for how long the keys have taken more than maxmemory
 	Saves, Rewrites        int64 // see Persistence
+
+	QueryClosed                   int64 // clients closed because of client-query-buffer-limit
+	ExpiredFields, EvictedScripts int64
+	Denied                        Denied
 }
+
+// Denied counts what ACL has refused.
+type Denied struct{ Logins, Commands, Keys, Channels int64 }
 
 // Minus returns what has been counted since another moment.
 func (c Counters) Minus(o Counters) Counters {
@@ -167,6 +178,10 @@ func (c Counters) Minus(o Counters) Counters {
 		EvictedKeys: c.EvictedKeys - o.EvictedKeys, ExcessNanos: c.ExcessNanos - o.ExcessNanos,
 		ExpiryNanos: c.ExpiryNanos - o.ExpiryNanos, FullTicks: c.FullTicks - o.FullTicks,
 		Saves: c.Saves - o.Saves, Rewrites: c.Rewrites - o.Rewrites,
+		QueryClosed: c.QueryClosed - o.QueryClosed, ExpiredFields: c.ExpiredFields - o.ExpiredFields,
+		EvictedScripts: c.EvictedScripts - o.EvictedScripts,
+		Denied: Denied{c.Denied.Logins - o.Denied.Logins, c.Denied.Commands - o.Denied.Commands,
+			c.Denied.Keys - o.Denied.Keys, c.Denied.Channels - o.Denied.Channels},
 	}
 }
 

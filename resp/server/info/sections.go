@@ -92,6 +92,8 @@ func writeClients(d *Data, b *text) {
 	b.put("client_recent_max_output_buffer", d.MostUnsent())
 	b.put("blocked_clients", d.Blocked)
 	b.put("tracking_clients", d.Tracking.Clients)
+	b.put("pubsub_clients", d.Subscribers)
+	b.put("watching_clients", d.Watching)
 	b.put("clients_in_timeout_table", 0)
 }
 
@@ -146,8 +148,8 @@ func okErr(ok bool) string {
 func writeKeyspace(d *Data, b *text) {
 	now := time.Now().UnixMilli()
 	for _, db := range d.Databases {
-		b.put(fmt.Sprint("db", db.Number), fmt.Sprintf("keys=%d,expires=%d,avg_ttl=%d",
-			db.Keys, db.Expires, max(db.MeanExpiry-now, 0)))
+		b.put(fmt.Sprint("db", db.Number), fmt.Sprintf("keys=%d,expires=%d,avg_ttl=%d,subexpiry=%d",
+			db.Keys, db.Expires, max(db.MeanExpiry-now, 0), db.TimedHashes))
 	}
 }
 
@@ -182,6 +184,7 @@ func writeStats(d *Data, b *text) {
 	b.put("tracking_total_keys", d.Tracking.Keys)
 	b.put("tracking_total_items", d.Tracking.Items)
 	b.put("tracking_total_prefixes", d.Tracking.Prefixes)
+	b.put("expired_subkeys", c.ExpiredFields)
 	b.put("expired_keys", c.Expired)
 	b.put("expired_stale_perc", fmt.Sprintf("%.2f", d.StaleShare*100))
 	b.put("expired_time_cap_reached_count", c.FullTicks)
@@ -195,9 +198,15 @@ func writeStats(d *Data, b *text) {
 	b.put("keyspace_hits", c.Hits)
 	b.put("keyspace_misses", c.Misses)
 	b.put("evicted_clients", c.Evicted)
+	b.put("evicted_scripts", c.EvictedScripts)
 	b.put("unexpected_error_replies", 0)
 	b.put("total_error_replies", errors)
+	b.put("client_query_buffer_limit_disconnections", c.QueryClosed)
 	b.put("client_output_buffer_limit_disconnections", c.OutputClosed)
+	b.put("acl_access_denied_auth", c.Denied.Logins)
+	b.put("acl_access_denied_cmd", c.Denied.Commands)
+	b.put("acl_access_denied_key", c.Denied.Keys)
+	b.put("acl_access_denied_channel", c.Denied.Channels)
 }
 
 func writeCPU(_ *Data, b *text) {

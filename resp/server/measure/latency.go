@@ -118,7 +118,7 @@ func LatencyCommands() []Command {
 		"Answers how long commands have taken", latencyHistogram)
 	histogram.Spec.Complexity = "O(N) for N commands"
 	reset := sub("reset", -2, "2.8.13", "Forgets recorded delays", latencyReset)
-	reset.Spec.Tips = []string{"request_policy:all_nodes", "response_policy:all_succeeded"}
+	reset.Spec.Tips = []string{"request_policy:all_nodes", "response_policy:agg_sum"}
 	return []Command{
 		sub("doctor", 2, "2.8.13", "Sums up the recorded delays in words",
 			latencyDoctor),

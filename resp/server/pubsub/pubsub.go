@@ -65,6 +65,13 @@ func New[S comparable](listens func(s S, yes bool)) *Hub[S] {
 	return h
 }
 
+// Subscribers returns how many have a subscription.
+func (h *Hub[S]) Subscribers() int {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	return len(h.subscribers)
+}
+
 // Subscribe adds a subscription and returns how many the subscriber has: see count.
 func (h *Hub[S]) Subscribe(s S, k Kind, name string) int {
 	h.mu.Lock()

@@ -26,6 +26,8 @@ type Cache struct {
 	order  []string          // oldest first
 	loaded map[string]bool   // by SCRIPT LOAD
 	bytes  int
+
+	evicted int64
 }
 
 // NewCache returns an empty cache.
@@ -38,6 +40,13 @@ func (s *Cache) Size() (scripts, bytes int) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return len(s.bodies), s.bytes
+}
+
+// Evicted returns how many scripts were dropped for lack of room.
+func (s *Cache) Evicted() int64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.evicted
 }
 
 // SHAOf is the name of a script.
@@ -108,6 +117,7 @@ func (s *Cache) evictLocked() {
 	delete(s.loaded, sha)
 	copy(s.order[1:], s.order[:i])
 	s.order = s.order[1:]
+	s.evicted++
 }
 
 // Flush empties the cache.
