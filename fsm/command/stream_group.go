@@ -129,7 +129,7 @@ const (
 	errClaimUnknownF = "ERR Unrecognized XCLAIM option '%s'"
 )
 
-// activeLevel is the level from which consumers are those of Redis 7.2: one is made and seen when it
+// activeLevel is the level from which consumers are as in Redis 7.2: one is made and seen when it
 // asks, and is active when an entry becomes pending for it. Below it, asking in vain does nothing,
 // and the active time is the seen time.
 const activeLevel = slotmap.LevelThird

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	glua "github.com/yuin/gopher-lua"
+
+	"github.com/redoubtdb/redoubt/resp"
 )
 
 func (s *state) redisLibrary() *glua.LTable {

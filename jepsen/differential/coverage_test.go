@@ -34,7 +34,8 @@ func compareRest(t *testing.T, s *servers) {
 		c := s.client(t, gen.New(s.seed*1000+800+uint64(proto)), &history{}, "client", proto)
 		c.compareDumps(t)
 		for _, line := range []string{
-			"ACL WHOAMI", "ACL SETUSER u on >secret ~k* &c* +get", "ACL GETUSER u", "ACL USERS",
+			"ACL WHOAMI", "ACL SETUSER u on sanitize-payload >secret ~k* &c* +get", "ACL GETUSER u",
+			"ACL USERS", "ACL SETUSER default sanitize-payload",
 			"ACL LIST", "ACL DRYRUN u GET k", "ACL DRYRUN u GET x", "ACL DRYRUN u SET k 1",
 			"ACL DELUSER u nosuch", "ACL CAT", "ACL LOG RESET", "ACL LOG", "ACL LOAD", "ACL SAVE",
 			"ACL GENPASS 0", "LATENCY RESET", "LATENCY HISTORY nosuch", "LATENCY GRAPH nosuch",

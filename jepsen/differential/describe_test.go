@@ -97,6 +97,12 @@ func ownDirectives() map[string]string {
 		"hotkeys-sampling-percentage": "-",
 		"hotkeys-window-seconds":      "-",
 
+		"aof-disable-auto-gc":               "has no effect; Redis 7.4 hides it",
+		"hide-user-data-from-log":           "has no effect; yes, as in Valkey",
+		"cluster-announce-human-nodename":   "is accepted but not kept, as the next ones",
+		"max-new-connections-per-cycle":     "-",
+		"max-new-tls-connections-per-cycle": "-",
+
 		"rdb-version-check":                "in the files of newer servers, as the next one",
 		"dual-channel-replication-enabled": "-",
 	}

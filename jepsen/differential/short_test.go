@@ -85,7 +85,7 @@ func miscounted(g *gen.Gen, s gen.Step) gen.Step {
 
 // pipelines returns the requests of each round. It keeps clear of two faults of Redis' SORT, of
 // which docs/divergence.md tells. SORT takes an earlier command's errno for its own, and then
-// stores nothing: a scan before it resets errno. And it changes the encoding of a sorted set, on
+// stores nothing: a scan from "+0" resets errno. And it changes the encoding of a sorted set, on
 // which the text of ZSCAN's scores depends: no ZSCAN is sent behind it.
 func (p program) pipelines() (all [][]gen.Step) {
 	sorted := false
@@ -93,7 +93,7 @@ func (p program) pipelines() (all [][]gen.Step) {
 		var pipeline []gen.Step
 		for _, s := range r.steps {
 			if slices.Contains(s.Args, "SORT") || slices.Contains(s.Args, "SORT_RO") {
-				pipeline, sorted = append(pipeline, step("SSCAN", "none"+gen.KeyTag, "0")), true
+				pipeline, sorted = append(pipeline, step("SSCAN", "none"+gen.KeyTag, "+0")), true
 			}
 			if !sorted || !slices.Contains(s.Args, "ZSCAN") {
 				pipeline = append(pipeline, s)

@@ -21,7 +21,7 @@ const (
 func compareTexts(t *testing.T, s *servers) {
 	g := gen.New(s.seed*1000 + 400)
 	lines := textLines(t)
-	s.compareTalk(t, g, "FLUSHALL\r\nSCRIPT FLUSH\r\n")
+	s.compareTalk(t, g, "FLUSHALL ASYNC\r\nSCRIPT FLUSH\r\n")
 	t.Run("listed", func(t *testing.T) {
 		for _, line := range lines {
 			talk := strings.ReplaceAll(line, " ;; ", "\r\n") + "\r\n"
@@ -32,7 +32,7 @@ func compareTexts(t *testing.T, s *servers) {
 	t.Run("random", func(t *testing.T) {
 		lines := slices.DeleteFunc(lines, unsafeToChange)
 		words := strings.Fields(strings.Join(lines, " "))
-		s.compareTalk(t, g, "FLUSHALL\r\n")
+		s.compareTalk(t, g, "FLUSHALL ASYNC\r\n")
 		for range tier.Scaled(textSteps) {
 			var talk bytes.Buffer
 			encode(&talk, []string{"HELLO", g.OneOf("2", "3")})
