@@ -2,8 +2,9 @@ package config
 
 func storageDirectives() []directive {
 	const (
-		filename = "has no effect: snapshots stand in the data directory beside cluster-config-file"
-		save     = "sets points at which a snapshot is taken, besides those by the log's length " +
+		first = "has no effect but on which of Redis' files a new node loads: its own log and " +
+			"snapshots stand in the data directory beside cluster-config-file"
+		save = "sets points at which a snapshot is taken, besides those by the log's length " +
 			"(raft-snapshot-entries); no acknowledged write depends on them"
 		fsync = "is the sync policy of the Raft log, from the next start on: when a node loses " +
 			"power, everysec may lose the acknowledged writes of the last second, and no " +
@@ -14,19 +15,19 @@ func storageDirectives() []directive {
 	return []directive{
 		text("dir", ".").with(protected | immutable),
 		text("dbfilename", "dump.rdb").with(protected).
-			checked(checkFileName("dbfilename", "filename", true)).says(filename).unless("dump.rdb"),
+			checked(checkFileName("dbfilename", "filename", true)).says(first).unless("dump.rdb"),
 		special("save", "3600 1 300 100 60 10000", parseSave).with(appends).says(save).unless(""),
 		enum("appendfsync", "always", "everysec", "always", "no").says(fsync).unless("always"),
 		boolean("stop-writes-on-bgsave-error", "yes").says(saveError).unless("yes"),
-		boolean("appendonly", "no").says(noteAOF),
+		boolean("appendonly", "no").says(first),
 		text("appendfilename", "appendonly.aof").with(immutable).
-			checked(checkFileName("appendfilename", "filename", false)).says(noteAOF),
+			checked(checkFileName("appendfilename", "filename", false)).says(first),
 		text("appenddirname", "appendonlydir").with(immutable).
-			checked(checkFileName("appenddirname", "dirname", false)).says(noteAOF),
+			checked(checkFileName("appenddirname", "dirname", false)).says(first),
 		boolean("no-appendfsync-on-rewrite", "no").says(noteAOF),
 		integer("auto-aof-rewrite-percentage", "100", 0, maxInt32).says(noteAOF),
 		memory("auto-aof-rewrite-min-size", "67108864", 0, maxInt64).says(noteAOF),
-		boolean("aof-load-truncated", "yes").says(noteAOF),
+		boolean("aof-load-truncated", "yes").says(first),
 		boolean("aof-use-rdb-preamble", "yes").says(noteAOF),
 		boolean("aof-timestamp-enabled", "no").says(noteAOF),
 		boolean("aof-rewrite-incremental-fsync", "yes").says(noteAOF),
