@@ -2,8 +2,8 @@
 // node gets them in memory (Load), and an import as one RDB file (WriteRDB, in parts.go).
 //
 // The files are turned into one sequence of commands, each with its database (scan.go). A key of a
-// snapshot becomes a RESTORE. What concerns no key ends there: SELECT, MULTI, functions and the
-// cache of scripts. The other commands run on a keyspace, with the handlers that serve clients
+// snapshot becomes SET or RESTORE. What concerns no key ends there: SELECT, MULTI, functions and
+// the cache of scripts. The other commands run on a keyspace, with the handlers that serve clients
 // (state.go). No key expires meanwhile, since a later command may renew it.
 //
 // Invariants:

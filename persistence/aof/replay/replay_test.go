@@ -296,6 +296,13 @@ func TestFiles(t *testing.T) {
 	}
 }
 
+func TestKeyThatStandsTwice(t *testing.T) {
+	_, _, err := Load(t.Context(), write(t, snapshot(), snapshot()), Options{})
+	if !errors.Is(err, aof.ErrCorrupt) || !strings.Contains(err.Error(), `file1: at byte 21`) {
+		t.Error(err)
+	}
+}
+
 // The memory of an import does not grow with its file: no part has much more than its share.
 func TestPartsAreSmall(t *testing.T) {
 	const keys = 5000

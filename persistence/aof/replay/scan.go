@@ -20,7 +20,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// payloadBytes is the size up to which a value of a snapshot becomes a RESTORE. A larger one is
+// payloadBytes is the size up to which a value of a snapshot becomes a command. A larger one is
 // read once more when it is needed.
 const payloadBytes = 1 << 20
 
@@ -61,8 +61,10 @@ type scanner struct {
 	scripts   map[string][]byte // by their SHA-1
 	done, all int64             // bytes
 
-	restore [5][]byte // the words of a RESTORE
-	digits  []byte
+	// What commandFor keeps from key to key.
+	words   [][]byte
+	text    []byte
+	strings rdb.Strings
 }
 
 // scan passes the files to a sink, and begins the Result anew.
@@ -172,10 +174,36 @@ func (s *scanner) Value(v rdb.Value) error {
 		v.Name, v.Encoded = bytes.Clone(v.Name), nil
 		return s.to.large(largeValue{v, s.file})
 	}
-	s.digits = strconv.AppendInt(append(s.digits[:0], "RESTOREABSTTL"...), v.ExpireMs, 10)
-	s.restore = [...][]byte{s.digits[:7], v.Name, s.digits[13:], v.Payload, s.digits[7:13]}
+	args, err := s.commandFor(&v)
+	if err != nil {
+		return err
+	}
 	return s.to.step(step{place: place{s.file, v.Offset}, database: uint32(v.DB), snapshot: true,
-		expanded: memoryOf(v), args: s.restore[:]})
+		expanded: memoryOf(v), args: args})
+}
+
+// commandFor returns the command that makes a key, unless it exists. Most keys are short strings,
+// for which SET takes far less time than RESTORE.
+func (s *scanner) commandFor(v *rdb.Value) ([][]byte, error) {
+	s.text, s.words = s.text[:0], s.words[:0]
+	word := func(text []byte) []byte {
+		from := len(s.text)
+		s.text = append(s.text, text...)
+		return s.text[from:]
+	}
+	var digits [20]byte
+	expire := word(strconv.AppendInt(digits[:0], v.ExpireMs, 10))
+	if v.Kind != rdb.String || v.Expanded > payloadBytes {
+		s.words = append(s.words, word([]byte("RESTORE")), v.Name, expire, v.Payload,
+			word([]byte("ABSTTL")))
+		return s.words, nil
+	}
+	text, err := s.strings.Text(v)
+	s.words = append(s.words, word([]byte("SET")), v.Name, text, word([]byte("NX")))
+	if v.ExpireMs != 0 {
+		s.words = append(s.words, word([]byte("PXAT")), expire)
+	}
+	return s.words, err
 }
 
 var errNoExec = errors.New("it ends inside a transaction")

@@ -69,6 +69,9 @@ func (s *state) step(st step) error {
 	s.selected = st.database
 	spec := s.run(&s.top, st.args, &s.reply)
 	problem, failed := bytes.CutPrefix(s.reply.Bytes(), []byte("-"))
+	if st.snapshot && string(problem) == "$-1\r\n" { // of SET with NX
+		problem, failed = []byte(resp.ErrBusyKey), true
+	}
 	if !failed {
 		return nil
 	}
