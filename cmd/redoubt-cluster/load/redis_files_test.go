@@ -141,7 +141,7 @@ func TestStartBesideRedisData(t *testing.T) {
 		holds(t, c, digest)
 	})
 	t.Run("killed while it loads", func(t *testing.T) {
-		c, digest, start := newNode(t, "DEBUG POPULATE 100000")
+		c, digest, start := newNode(t, "DEBUG POPULATE 50000")
 		check(t, c.Launch(0))
 		await(t, "the load", func() bool {
 			log, _ := os.ReadFile(c.Log(0))

@@ -249,6 +249,8 @@ func TestFiles(t *testing.T) {
 			commands("INCR a|PERSIST a|SET c 1 PXAT 5|PEXPIREAT c 7|PERSIST c|SET d 1 PXAT 5|INCR d")}},
 		{name: "renamed commands", files: []string{commands("PUT a 1|SET b 2|PUT c 3|DEL c")},
 			o: Options{Names: renamed}, keys: "0a1 0b2"},
+		{name: "nor does a field", keys: "0hf", files: []string{commands(
+			"HSETEX h PXAT 5 FIELDS 2 f 1 g 1|HPERSIST h FIELDS 1 f|HSETEX i PXAT 5 FIELDS 1 f 1")}},
 		{name: "each file begins in database 0", keys: "0a1 3b2",
 			files: []string{commands("SELECT 3|SET b 2"), "", setA}},
 		{name: "flushes", keys: "0c1", files: []string{snapshot(),
@@ -287,7 +289,7 @@ func TestFiles(t *testing.T) {
 			} else if says = err.Error(); !errors.As(err, new(*DamageError)) {
 				t.Fatal(err)
 			}
-			keys := regexp.MustCompile(`(\d) (\w+) 0 \["(\w+)"[^]]*]`).
+			keys := regexp.MustCompile(`(\d) (\w+) 0 \["(\w+)"\S*]`).
 				ReplaceAllString(strings.Join(lines, " "), "$1$2$3")
 			if keys != c.keys || !strings.Contains(says, c.says) || c.says == "" && says != "" {
 				t.Errorf("keys %q, want %q; it says %q, want %q", keys, c.keys, says, c.says)
