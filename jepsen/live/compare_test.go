@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tidwall/resp"
@@ -38,21 +39,35 @@ func (source contents) differences(target contents) (texts []string) {
 
 // reader asks a server, and keeps the errors.
 type reader struct {
-	conn *client.Conn
-	err  error
+	conn       *client.Conn
+	fieldTimes bool // the server knows HPEXPIRETIME
+	err        error
 }
 
-func (r *reader) ask(words ...string) resp.Value {
-	reply := r.conn.Do(words...)
-	if reply.Err != nil && r.err == nil {
-		r.err = fmt.Errorf("%.40q: %w", words, reply.Err)
+func (r *reader) ask(words ...string) resp.Value { return r.askAll(words)[0] }
+
+func (r *reader) askAll(commands ...[]string) []resp.Value {
+	values := make([]resp.Value, len(commands))
+	for i, reply := range r.conn.Pipeline(commands...) {
+		if values[i] = reply.Value; reply.Err != nil && r.err == nil {
+			r.err = fmt.Errorf("%.40q: %w", commands[i], reply.Err)
+		}
 	}
-	return reply.Value
+	return values
 }
 
-// add reads all that a master has. fieldTimes says that it knows HPEXPIRETIME.
+// askEach sends a command for each key, in one pipeline.
+func (r *reader) askEach(keys []string, command func(i int, key string) []string) []resp.Value {
+	commands := make([][]string, len(keys))
+	for i, key := range keys {
+		commands[i] = command(i, key)
+	}
+	return r.askAll(commands...)
+}
+
+// add reads all that a master has.
 func (c contents) add(conn *client.Conn, fieldTimes bool) error {
-	r := &reader{conn: conn}
+	r := &reader{conn: conn, fieldTimes: fieldTimes}
 	for _, library := range r.ask("FUNCTION", "LIST", "WITHCODE").Array() {
 		c["library "+named(library, "library_name")] = named(library, "library_code")
 	}
@@ -63,72 +78,82 @@ func (c contents) add(conn *client.Conn, fieldTimes bool) error {
 			continue
 		}
 		r.ask("SELECT", db)
-		for _, key := range texts(r.ask("KEYS", "*")) {
+		keys := texts(r.ask("KEYS", "*"))
+		kinds := r.askEach(keys, func(_ int, key string) []string { return []string{"TYPE", key} })
+		times := r.askEach(keys, func(_ int, key string) []string { return []string{"PEXPIRETIME", key} })
+		values := r.askEach(keys, func(i int, key string) []string {
+			return readCommand(kinds[i].String(), key)
+		})
+		for i, key := range keys {
 			name := fmt.Sprintf("key %q of database %s", key, db)
 			if c[name] != "" {
 				return errors.New("two masters have the " + name)
 			}
-			if text := r.key(key, fieldTimes); text != "" {
-				c[name] = text
-			}
+			c[name] = fmt.Sprintf("%s until %s: %q", kinds[i], times[i],
+				r.parts(kinds[i].String(), key, values[i]))
 		}
 	}
 	return r.err
 }
 
-// key returns "" if the key has expired meanwhile.
-func (r *reader) key(key string, fieldTimes bool) string {
-	var value any
-	kind := r.ask("TYPE", key).String()
+// readCommand returns the command that reads a whole value. For an unknown type it fails.
+func readCommand(kind, key string) []string {
 	switch kind {
-	case "none":
-		return ""
-	case "string":
-		value = r.text(key)
 	case "list":
-		value = texts(r.ask("LRANGE", key, "0", "-1"))
+		return []string{"LRANGE", key, "0", "-1"}
 	case "set":
-		value = slices.Sorted(slices.Values(texts(r.ask("SMEMBERS", key))))
+		return []string{"SMEMBERS", key}
 	case "zset":
-		var members []string
-		for pair := range slices.Chunk(r.ask("ZRANGE", key, "0", "-1", "WITHSCORES").Array(), 2) {
-			members = append(members, pair[0].String(), fmt.Sprint(pair[1].Float()+0))
-		}
-		value = members
+		return []string{"ZRANGE", key, "0", "-1", "WITHSCORES"}
 	case "hash":
-		value = r.hash(key, fieldTimes)
+		return []string{"HGETALL", key}
 	case "stream":
-		value = r.stream(key)
-	default:
-		r.err = fmt.Errorf("%q has the type %q", key, kind)
+		return []string{"XINFO", "STREAM", key, "FULL", "COUNT", "0"}
 	}
-	return fmt.Sprintf("%s until %s: %q", kind, r.ask("PEXPIRETIME", key), value)
+	return []string{"GET", key}
 }
 
-// text returns a string, without the cached count if it is a HyperLogLog.
-func (r *reader) text(key string) string {
-	value := r.ask("GET", key).String()
-	if strings.HasPrefix(value, "HYLL") && len(value) >= 16 {
-		return value[:8] + value[16:]
-	}
-	return value
-}
-
-func (r *reader) hash(key string, fieldTimes bool) (fields []string) {
-	for pair := range slices.Chunk(texts(r.ask("HGETALL", key)), 2) {
-		until := "[-1]"
-		if fieldTimes {
-			until = fmt.Sprint(texts(r.ask("HPEXPIRETIME", key, "FIELDS", "1", pair[0])))
+// parts turns the reply to readCommand into texts that are the same for all servers.
+func (r *reader) parts(kind, key string, value resp.Value) (parts []string) {
+	switch kind {
+	case "list":
+		return texts(value)
+	case "set":
+		return slices.Sorted(slices.Values(texts(value)))
+	case "zset":
+		for pair := range slices.Chunk(value.Array(), 2) {
+			parts = append(parts, pair[0].String(), fmt.Sprint(pair[1].Float()+0)) // -0 is 0
 		}
-		fields = append(fields, fmt.Sprintf("%q=%q until %s", pair[0], pair[1], until))
+		return parts
+	case "hash":
+		return r.fields(key, texts(value))
+	case "stream":
+		return streamParts(value)
+	}
+	text := value.String()
+	if strings.HasPrefix(text, "HYLL") && len(text) >= 16 {
+		text = text[:8] + text[16:] // without the cached count
+	}
+	return []string{text}
+}
+
+// fields returns each field of a hash with its value and its time.
+func (r *reader) fields(key string, pairs []string) (fields []string) {
+	question := []string{"HPEXPIRETIME", key, "FIELDS", strconv.Itoa(len(pairs) / 2)}
+	for pair := range slices.Chunk(pairs, 2) {
+		question, fields = append(question, pair[0]), append(fields, pair[0]+"="+pair[1])
+	}
+	if r.fieldTimes {
+		for i, until := range texts(r.ask(question...)) {
+			fields[i] += " until " + until
+		}
 	}
 	slices.Sort(fields)
 	return fields
 }
 
-// stream returns the entries, the groups, their consumers and what is pending.
-func (r *reader) stream(key string) (parts []string) {
-	info := r.ask("XINFO", "STREAM", key, "FULL", "COUNT", "0")
+// streamParts returns the entries, the groups, their consumers and what is pending.
+func streamParts(info resp.Value) (parts []string) {
 	for _, name := range []string{"last-generated-id", "max-deleted-entry-id", "entries-added",
 		"entries"} {
 		parts = append(parts, name, named(info, name))
