@@ -54,6 +54,7 @@ func migrateAll(t *testing.T, kinds []kind) {
 	p := build(t)
 	for _, k := range kinds {
 		t.Run(k.String(), func(t *testing.T) {
+			t.Parallel()
 			m := p.begin(t, k)
 			m.survive(faults...)
 			m.switchOver()

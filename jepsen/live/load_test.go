@@ -192,7 +192,8 @@ func (w *writer) lines(format string, args ...any) (commands [][]string) {
 func (w *writer) random() (commands [][]string) {
 	for _, f := range w.families {
 		args := slices.Clone(f.Next(w.Gen).Args)
-		if name := strings.ToUpper(args[0]); name == "SELECT" || strings.HasPrefix(name, "FLUSH") {
+		name := strings.ToUpper(args[0])
+		if name == "SELECT" || strings.HasPrefix(name, "FLUSH") || name == "HSETEX" && twoTimes(args) {
 			continue
 		}
 		for i := range args {
@@ -201,6 +202,14 @@ func (w *writer) random() (commands [][]string) {
 		commands = append(commands, args)
 	}
 	return commands
+}
+
+// twoTimes reports whether a command has two options that give a time. Valkey 9.1 runs such an
+// HSETEX, but its own replicas do not, so a failover of the source would lose it.
+func twoTimes(args []string) bool {
+	return len(slices.DeleteFunc(slices.Clone(args), func(word string) bool {
+		return !slices.Contains([]string{"EX", "PX", "EXAT", "PXAT"}, strings.ToUpper(word))
+	})) > 1
 }
 
 // counters differ for good if a command is lost or runs twice.
