@@ -222,7 +222,7 @@ func TestMigrationOutlastsItsLease(t *testing.T) {
 		m.signal(syscall.SIGSTOP)
 		m.awaitExpiry()
 		m.signal(syscall.SIGCONT)
-		m.whileFollowing("the tool notices", func() bool { return m.hasPrinted("loading anew") })
+		m.whileFollowing("the tool notices", func() bool { return m.hasPrinted("has lapsed") })
 	}})
 	m.switchOver()
 }
