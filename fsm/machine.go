@@ -266,14 +266,7 @@ func (m *Machine) SlotKeys(database uint32, slot uint16, n int) [][]byte {
 	s := m.keys.Slot(slot)
 	s.RLock()
 	defer s.RUnlock()
-	s.In(database).Each(func(key []byte, _ keyspace.Value, _ int64) bool {
-		if len(keys) >= n {
-			return false
-		}
-		keys = append(keys, key)
-		return true
-	})
-	return keys
+	return appendKeys(keys, s.In(database), n)
 }
 
 // WatchKey returns the state of a key for WATCH, which EXEC compares later. now is the caller's

@@ -29,9 +29,6 @@ type Op struct {
 	WatchGates bool
 	// NoTouch says that a read does not count as a use of its keys, for eviction: CLIENT NO-TOUCH.
 	NoTouch bool
-	// SingleSlotCalls says that each command that the op's script calls must have its keys in one
-	// slot, even if Slot is ManySlots. It is not logged: such a script is always evaluated.
-	SingleSlotCalls bool
 	// Forwarded says that the client is one of a standalone port, and takes the keys that it is shown
 	// for all keys of the cluster. In an entry the request's ticket says it.
 	Forwarded bool
@@ -44,9 +41,10 @@ type Op struct {
 	Reads func()
 	// Calls, if it is set, is told of each command that a script has called, on any goroutine.
 	Calls func(Called)
-	// Debug, if it is set, answers DEBUG (the flag command.Debug) when the op's script calls it.
-	// For tests.
-	Debug func(args [][]byte, w *resp.Writer)
+	// Front, if it is set, answers the commands of the frontend that the op's script calls.
+	Front func(FrontCall)
+	// Debug lets the script call DEBUG (the flag command.Debug), which Front answers. For tests.
+	Debug bool
 	// Waits says that the command may have to wait for a key. Then it goes through the log, even if
 	// it only reads.
 	Waits bool

@@ -39,11 +39,10 @@ type runner struct {
 	reads      func()         // the script's Op.Reads
 	evaluation *Evaluation    // the evaluation that the script belongs to, or nil
 
-	// Of the script: Op.SingleSlotCalls, Op.Forwarded, Op.Calls and Op.Debug.
-	singleSlotCalls bool
-	forwarded       bool
-	calls           func(Called)
-	debug           func(args [][]byte, w *resp.Writer)
+	// Of the script: Op.Forwarded, Op.Debug, Op.Calls and Op.Front.
+	forwarded, debug bool
+	calls            func(Called)
+	front            func(FrontCall)
 
 	evaluatedMisses []miss // key misses recorded with the effects that are being applied
 

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"fmt"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
@@ -14,7 +13,6 @@ const (
 	errScriptUnknown   = "ERR Unknown Redis command called from script"
 	errScriptArity     = "ERR Wrong number of args calling Redis command from script"
 	errScriptReadOnly  = "ERR Write commands are not allowed from read-only scripts."
-	errScriptBlockF    = "ERR %s command is not allowed with BLOCK option from scripts"
 	errScriptNonLocal  = "ERR Script attempted to access a non local key in a cluster node"
 	errScriptCrossSlot = "ERR Script attempted to access keys that do not hash to the same slot"
 )
@@ -25,11 +23,11 @@ const errScriptElsewhere = "ERR Script attempted to access a non local key: it r
 
 // runScript runs a script command, and undoes its writes if the script is aborted.
 func (r *runner) runScript(op *Op) {
-	r.script, r.caller, r.singleSlotCalls = op.Spec, op.caller(), op.SingleSlotCalls
+	r.script, r.caller, r.front = op.Spec, op.caller(), op.Front
 	r.reads, r.calls, r.debug, r.forwarded = op.Reads, op.Calls, op.Debug, op.Forwarded
 	defer func() {
 		r.script, r.caller = nil, nil
-		r.reads, r.calls, r.debug = nil, nil, nil
+		r.reads, r.calls, r.front, r.debug = nil, nil, nil, false
 		r.inner.Args, r.inner.W = nil, nil // they would keep the script's memory alive
 	}()
 	if r.ctx.User = ""; r.caller != nil {
@@ -85,12 +83,12 @@ func errorFrom(w *resp.Writer, from int) string {
 // bound to the slot of the first key it touches, unless it may use several slots.
 func (r *runner) call(args [][]byte, w *resp.Writer) {
 	args = r.m.table.Translate(args)
-	if r.debug != nil && r.asksDebug(args) {
-		r.debug(args, w)
-		return
-	}
 	slot, mark := NoSlot, w.Len()
 	spec, text := r.callable(args)
+	if text == "" && !spec.Runs() {
+		r.callFront(spec, args, w)
+		return
+	}
 	if text == "" {
 		slot, text = r.bind(spec, args)
 	}
@@ -134,15 +132,6 @@ func (r *runner) tellCall(c Called) {
 	}
 }
 
-// asksDebug reports whether a script calls the command that Op.Debug answers.
-func (r *runner) asksDebug(args [][]byte) bool {
-	if len(args) == 0 {
-		return false
-	}
-	spec := r.m.table.Lookup(args[0])
-	return spec != nil && spec.Flags.Has(command.Debug)
-}
-
 // callable finds the command and checks whether this script may call it at all.
 func (r *runner) callable(args [][]byte) (spec *command.Spec, text string) {
 	if len(args) == 0 {
@@ -154,7 +143,8 @@ func (r *runner) callable(args [][]byte) (spec *command.Spec, text string) {
 		return nil, errScriptArity
 	case spec == nil:
 		return nil, errScriptUnknown
-	case spec.Flags.Has(command.NoScript) || !spec.Runs():
+	case !spec.Runs() && r.front == nil,
+		spec.Flags.Has(command.NoScript) && !(r.debug && spec.Flags.Has(command.Debug)):
 		return nil, resp.ErrScriptNoCall
 	}
 	if r.caller != nil {
@@ -167,8 +157,6 @@ func (r *runner) callable(args [][]byte) (spec *command.Spec, text string) {
 		return nil, resp.ErrLevel
 	case mutates(spec) && !r.mayWrite():
 		return nil, errScriptReadOnly
-	case spec.Waits != nil && spec.Waits(args):
-		return nil, fmt.Sprintf(errScriptBlockF, args[0])
 	}
 	return spec, ""
 }
@@ -201,6 +189,9 @@ func (r *runner) named(args [][]byte) *command.Spec {
 // mutates reports whether a read-only script must not call the command. Publishing counts as a
 // write.
 func mutates(s *command.Spec) bool {
+	if !s.Runs() {
+		return s.Flags.Has(command.Write)
+	}
 	return logged(s) || s.Flags.Has(command.MayReplicate) || s.Flags.Has(command.PubSub)
 }
 
@@ -219,12 +210,11 @@ func (r *runner) bind(spec *command.Spec, args [][]byte) (slot int32, text strin
 	case r.forwarded && allSlots(spec) && !r.m.servesAll():
 		return NoSlot, resp.ErrAllMasters
 	case r.slot == ManySlots:
-		if slot, text = r.served(args); !r.singleSlotCalls && spec.ReadsAnySlot(args) {
+		if slot, text = r.served(args); spec.ReadsAnySlot(args) {
 			slot = ManySlots
 		}
 	case len(r.keys) > 0:
-		text = r.bindTo(slotsOf(args, r.keys))
-		slot = r.slot
+		slot, text = r.bindTo(slotsOf(args, r.keys))
 	default:
 		slot = r.slot
 	}
@@ -269,31 +259,30 @@ func (r *runner) served(args [][]byte) (slot int32, text string) {
 		return NoSlot, ""
 	}
 	slot, several := slotsOf(args, r.keys)
-	switch {
-	case several && r.singleSlotCalls:
-		return NoSlot, errScriptNonLocal
-	case several:
+	if several {
 		return ManySlots, ""
 	}
 	return slot, ""
 }
 
-// bindTo binds the script to a slot unless it is bound to another. As in Redis, a command whose own
-// keys span several slots always gets the "non local key" error.
-func (r *runner) bindTo(slot int32, several bool) (text string) {
-	if several {
-		return errScriptNonLocal
-	}
-	if r.slot == NoSlot {
-		if !r.m.serves(uint16(slot)) {
-			return errScriptNonLocal
-		}
+// bindTo returns the slot of a command that the script may call there. The first such slot binds a
+// script that has none, and only one with Ctx.OtherSlots may leave it. The gates of those others
+// have not admitted the op, so each call asks. Its error is none on which libraries send the script
+// again: a part of it may have run. As in Redis, a command whose own keys span several slots always
+// gets the "non local key" error.
+func (r *runner) bindTo(slot int32, several bool) (_ int32, text string) {
+	switch {
+	case several:
+		return NoSlot, errScriptNonLocal
+	case slot == r.slot:
+	case !r.m.serves(uint16(slot)):
+		return NoSlot, errScriptNonLocal
+	case r.slot == NoSlot:
 		r.slot = slot
+	case !r.ctx.OtherSlots:
+		return NoSlot, errScriptCrossSlot
 	}
-	if slot != r.slot {
-		return errScriptCrossSlot
-	}
-	return ""
+	return slot, ""
 }
 
 // micros is command.Ctx.Micros. An entry has one time, in milliseconds, but each script that is

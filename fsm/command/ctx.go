@@ -81,6 +81,9 @@ type Ctx struct {
 	// scripts that are evaluated look at it, and AllowFull lets them go on all the same.
 	Full, AllowFull bool
 
+	// OtherSlots is set by a script that may use all slots that are served here, each call one.
+	OtherSlots bool
+
 	// Lookups, if set, counts hits and misses: of all lookups in a view, and of Read in a write.
 	// OnlyReads counts all lookups even while Applying: the command is a read in a transaction or
 	// script that may write. OnMiss, if set, is called for each key that is counted as a miss.

@@ -120,7 +120,7 @@ const (
 	MasterOnly
 	// Builds marks a write that may make a value of very many elements: see build and prepared.
 	Builds
-	// Debug marks the command that Op.Debug answers when a script calls it.
+	// Debug marks the command that Op.Debug lets a script call.
 	Debug
 	// Memory marks the container to which the frontend adds the subcommands about its process.
 	Memory

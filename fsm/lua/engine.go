@@ -120,9 +120,6 @@ func (e *Engine) Compile(script []byte) error {
 // ReadOnly reports whether a script has the flag no-writes.
 func (e *Engine) ReadOnly(script []byte) bool { return flagsOf(script).noWrites }
 
-// AllowsCrossSlotKeys reports whether a script has the flag of that name.
-func (e *Engine) AllowsCrossSlotKeys(script []byte) bool { return flagsOf(script).crossSlots }
-
 // flagsOf returns a script's flags, none if they are wrong. It compiles nothing: the frontend asks
 // in its event loop.
 func flagsOf(script []byte) flags {
@@ -372,12 +369,13 @@ func (e *Engine) execute(c *command.Ctx, p program, readOnly bool) {
 	}
 	applying := c.Applying
 	c.AllowFull = p.flags.allowOOM
+	c.OtherSlots = !p.flags.declared && !e.format1 || p.flags.crossSlots
 	if readOnly || p.flags.noWrites {
 		c.Applying = false // Ctx.Call refuses writes in a view
 	}
 	s := e.borrow(c.User)
 	intact := s.runProgram(c, p)
-	c.Applying, c.Aborted, c.AllowFull = applying, s.watch.why != "", false
+	c.Applying, c.Aborted, c.AllowFull, c.OtherSlots = applying, s.watch.why != "", false, false
 	e.release(s, intact)
 }
 

@@ -174,6 +174,7 @@ func (s *state) openFunctions() {
 	api.Metatable = s.globals.Metatable // reading a missing field is an error
 	s.libraryAPI = s.L.CreateTable(0, 1)
 	s.libraryAPI.RawSetString("redis", s.locked(api))
+	s.libraryAPI.RawSetString("server", s.libraryAPI.RawGetString("redis"))
 	s.libraryAPI.Metatable = s.globals.Metatable
 	s.libraryGlobals = s.L.CreateTable(0, 0)
 	s.libraryGlobals.Metatable = s.L.CreateTable(0, 1)

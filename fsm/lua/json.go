@@ -26,6 +26,7 @@ type jsonConfig struct {
 	keepBuffer    bool
 	encodeInvalid invalid
 	decodeInvalid bool
+	markArrays    bool // decoded arrays get a metatable with arrayMark
 }
 
 // invalid says what to do with a number that JSON does not have.
@@ -47,8 +48,12 @@ func newJSONConfig() jsonConfig {
 	}
 }
 
+// arrayMark, in its metatable, makes a table an array for cjson.encode, even if it is empty.
+const arrayMark = "__is_cjson_array"
+
 // jsonLibrary is cjson.
 func (s *state) jsonLibrary() *glua.LTable {
+	s.arrayMeta = s.locked(wrapped(s.L, arrayMark, glua.LTrue))
 	return s.jsonModule(func() *jsonConfig { return &s.run.json })
 }
 
@@ -80,6 +85,7 @@ func (s *state) jsonModule(config func() *jsonConfig) *glua.LTable {
 		{"encode_keep_buffer", truth(func(c *jsonConfig) *bool { return &c.keepBuffer })},
 		{"encode_invalid_numbers", with(s.jsonInvalid)},
 		{"decode_invalid_numbers", truth(func(c *jsonConfig) *bool { return &c.decodeInvalid })},
+		{"decode_array_with_array_mt", truth(func(c *jsonConfig) *bool { return &c.markArrays })},
 		{"new", func(L *glua.LState) int {
 			own := newJSONConfig()
 			return push(L, s.jsonModule(func() *jsonConfig { return &own }))
@@ -222,13 +228,19 @@ func (e *jsonEncoder) table(t *glua.LTable, depth int) {
 	if depth > min(e.config.encodeDepth, maxJSONDepth) {
 		e.s.fail(e.L, fmt.Sprintf("Cannot serialise, excessive nesting (%d)", depth))
 	}
-	n := e.arrayLength(t)
-	if n == 0 {
+	var n int
+	if mt, ok := t.Metatable.(*glua.LTable); ok && mt != e.s.sparse &&
+		glua.LVAsBool(e.s.real(mt).RawGetString(arrayMark)) {
+		n = t.Len()
+	} else if n = e.arrayLength(t); n == 0 {
 		e.object(t, depth)
 		return
 	}
+	e.out.WriteByte('[')
 	for i := 1; i <= n; i++ {
-		e.out.WriteByte("[,"[min(i-1, 1)])
+		if i > 1 {
+			e.out.WriteByte(',')
+		}
 		e.value(rawGet(t, glua.LNumber(i)), depth)
 	}
 	e.out.WriteByte(']')
@@ -367,6 +379,9 @@ func (d *jsonDecoder) object(depth int) glua.LValue {
 
 func (d *jsonDecoder) array(depth int) glua.LValue {
 	t := d.L.CreateTable(4, 0)
+	if d.config.markArrays {
+		t.Metatable = d.s.arrayMeta
+	}
 	if d.next(); d.kind == jsonArrayEnd {
 		return t
 	}

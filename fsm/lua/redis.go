@@ -36,6 +36,10 @@ type constant struct {
 
 func redisConstants() []constant {
 	return []constant{
+		// For scripts that come from Valkey: the release whose commands we have.
+		{"SERVER_NAME", glua.LString("valkey")}, {"VALKEY_VERSION", glua.LString("9.1.0")},
+		{"VALKEY_VERSION_NUM", glua.LNumber(9<<16 | 1<<8)},
+
 		{"LOG_DEBUG", glua.LNumber(LogDebug)}, {"LOG_VERBOSE", glua.LNumber(LogVerbose)},
 		{"LOG_NOTICE", glua.LNumber(LogNotice)}, {"LOG_WARNING", glua.LNumber(LogWarning)},
 		{"REPL_NONE", glua.LNumber(0)}, {"REPL_AOF", glua.LNumber(1)},

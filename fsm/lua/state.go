@@ -45,8 +45,8 @@ type state struct {
 	texts   *glua.LTable    // the table string, not locked
 	sparse  *glua.LTable    // the metatable of tables with far keys, see table.go
 
-	// Metatables that scripts may see: of the globals, and of all strings.
-	globalsMeta, textsMeta *glua.LTable
+	// Metatables that scripts may see: of the globals, of all strings, and of cjson's arrays.
+	globalsMeta, textsMeta, arrayMeta *glua.LTable
 
 	reals map[*glua.LTable]*glua.LTable // the real table of each locked proxy
 
@@ -316,6 +316,9 @@ func (s *state) openLibraries() {
 		{"os", s.osLibrary()}, {"redis", s.redisLibrary()}, {"_G", g},
 	} {
 		g.RawSetString(l.name, s.locked(l.t))
+	}
+	if !s.engine.format1 { // a script of that time has failed at this name, and must again
+		g.RawSetString("server", g.RawGetString("redis")) // Valkey's name
 	}
 	mt := s.L.CreateTable(0, 1)
 	mt.RawSetString("__index", s.L.NewFunction(func(L *glua.LState) int {

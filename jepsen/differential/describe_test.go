@@ -178,9 +178,6 @@ func (c *client) compareCommands(t *testing.T) {
 			continue
 		}
 		for i := range 9 { // the tenth are the subcommands, which are compared by themselves
-			if i == 2 && name == "wait" { // scripts may not call ours
-				continue
-			}
 			if w, g := redis.Elems[0].Elems[i], ours.Elems[0].Elems[i]; string(w.Raw) != string(g.Raw) {
 				t.Errorf("COMMAND INFO %s, element %d\nredis %q\nours  %q", name, i, w.Raw, g.Raw)
 			}

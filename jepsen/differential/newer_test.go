@@ -100,11 +100,8 @@ func compareWaitAOF(t *testing.T, server redis.Newer) {
 	c.say(t, step("SET", "k", "v"), step("WAITAOF", "1", "0", "0"), step("GET", "k"))
 	c.say(t, step("WAITAOF", "1", "1", "100"))
 	theirs, ours := c.ask(t, "COMMAND", "INFO", "waitaof")
-	// They allow it in scripts.
-	want := strings.Replace(string(theirs.Raw),
-		"*1\r\n+blocking", "*2\r\n+noscript\r\n+blocking", 1)
-	if string(ours.Raw) != want {
-		t.Errorf("COMMAND INFO is %q, want %q", ours.Raw, want)
+	if !reply.Exact(theirs, ours) {
+		t.Errorf("COMMAND INFO is %q, want %q", ours.Raw, theirs.Raw)
 	}
 }
 

@@ -117,14 +117,6 @@ func TestMissingCommands(t *testing.T) {
 	}
 }
 
-// declared returns what Redis says of a command, with the departure of docs/divergence.md.
-func declared(name, info string) string {
-	if name == "wait" {
-		return strings.Replace(info, "[+blocking]", "[+blocking +noscript]", 1)
-	}
-	return info
-}
-
 // TestSpecsAreRedis compares what COMMAND INFO and COMMAND DOCS say of all commands with a real
 // server. Arguments and history have tests of their own; summaries and complexities are our words.
 func TestSpecsAreRedis(t *testing.T) {
@@ -139,7 +131,7 @@ func TestSpecsAreRedis(t *testing.T) {
 			continue
 		}
 		got, want := parseRaw(d.ask("COMMAND", "INFO", name)), parseRaw(real.Ask("COMMAND", "INFO", name))
-		if fmt.Sprint(withoutSubs(got)) != declared(name, fmt.Sprint(withoutSubs(want))) {
+		if fmt.Sprint(withoutSubs(got)) != fmt.Sprint(withoutSubs(want)) {
 			t.Errorf("COMMAND INFO %s:\n%v\nRedis:\n%v", name, got, want)
 		}
 		skip := []string{"arguments", "history", "subcommands", "summary", "complexity"}

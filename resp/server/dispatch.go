@@ -527,10 +527,7 @@ func (q *call) fillOp(op *fsm.Op, c *Conn, others bool) {
 		c.trackReads(op, others)
 	}
 	if q.spec.Flags.Has(command.Script) {
-		op.Calls, op.SingleSlotCalls = c.srv.scriptCalls.of(q), !c.crossSlots()
-		if c.srv.scriptsDebug.Load() {
-			op.Debug = debugInScript
-		}
+		op.Calls, op.Front, op.Debug = c.srv.scriptCalls.of(q), c.front(), c.srv.scriptsDebug.Load()
 	}
 }
 

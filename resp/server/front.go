@@ -44,6 +44,10 @@ type front struct {
 	// seesKeys says that it needs the node's keys, and so gets LOADING whatever else is said.
 	seesKeys bool
 
+	// local says that an administrative command changes nothing but this node's statistics, and
+	// waits for no log. Scripts may call only those: see script_calls.go.
+	local bool
+
 	// quick says that run is short and never blocks, so it needs no yieldLoop.
 	quick bool
 
@@ -254,10 +258,15 @@ func clusterCommands() []front {
 	var subs []front
 	for _, sub := range cluster.Commands() {
 		run := func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
-			sub.Run(s.cluster.For(c.session.database, c.caller), c.Context(), args, w)
+			h := s.cluster.For(c.session.database, c.caller)
+			if keys := c.scripted.keys; keys != nil {
+				h = h.Seeing(keys)
+			}
+			sub.Run(h, c.Context(), args, w)
 		}
 		looks := !sub.Pure && !sub.Spec.Flags.Has(command.Admin) // may scan the map or many keys
-		f := front{spec: sub.Spec, pure: sub.Pure, run: run, computes: looks, seesKeys: sub.SeesKeys}
+		f := front{spec: sub.Spec, pure: sub.Pure, run: run, computes: looks, seesKeys: sub.SeesKeys,
+			local: sub.Local}
 		if sub.Wait != nil {
 			f.wait = func(s *Server, c *Conn) { sub.Wait(s.cluster, c.Context()) }
 		}

@@ -226,7 +226,6 @@ func fakeScript(name string, program command.Program, flags command.Flag) *comma
 type fakeEngine struct{}
 
 func (fakeEngine) Compile(body []byte) error                       { return compileFake(body) }
-func (fakeEngine) AllowsCrossSlotKeys([]byte) bool                 { return false }
 func (fakeEngine) ReadOnly([]byte) bool                            { return false }
 func (fakeEngine) Load(code []byte) (l slotmap.Library, err error) { return l, compileFake(code) }
 
@@ -345,11 +344,7 @@ type machineShard struct {
 
 func newMachineShard(t *testing.T, specs []*command.Spec) *machineShard {
 	t.Helper()
-	fronts, err := FrontSpecs(specs)
-	if err != nil {
-		t.Fatal(err)
-	}
-	table, err := command.NewTable(specs, fronts)
+	table, err := MachineTable(specs)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -252,7 +252,7 @@ func loggedArgs(q *call) []string {
 func measureCommands() []front {
 	runs := func(subs []measure.Command) (all []front) {
 		for _, sub := range subs {
-			all = append(all, front{spec: sub.Spec, run: func(
+			all = append(all, front{spec: sub.Spec, local: true, run: func(
 				s *Server, _ *Conn, args [][]byte, w *resp.Writer,
 			) {
 				sub.Run(&measure.Source{

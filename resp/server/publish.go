@@ -475,11 +475,13 @@ func activeChannels(k pubsub.Kind) runner {
 func countListeners(k pubsub.Kind) runner {
 	return func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		elsewhere := c.subscribersElsewhere(k, args[2:])
-		if !s.computing.Take(c.ctx, nil) {
-			w.Error(errKilled)
-			return
+		if !c.scripted.is {
+			if !s.computing.Take(c.ctx, nil) {
+				w.Error(errKilled)
+				return
+			}
+			defer s.computing.Free()
 		}
-		defer s.computing.Free()
 		w.Array(2 * (len(args) - 2))
 		for i, name := range args[2:] {
 			w.Bulk(name)

@@ -48,7 +48,7 @@ func roleCommands() []front {
 		}},
 		{run: wait, quick: true, joins: wantsNoCopies, spec: &command.Spec{
 			Name: "wait", Arity: 3, Since: "3.0.0", Group: "generic",
-			Flags:      command.NoScript | command.Blocking,
+			Flags:      command.Blocking,
 			Also:       []string{"connection"},
 			Summary:    "Waits until replicas have what this connection has written",
 			Complexity: "O(1)",
@@ -56,7 +56,7 @@ func roleCommands() []front {
 		}},
 		{run: waitAOF, quick: true, joins: wantsNoCopies, spec: &command.Spec{
 			Name: "waitaof", Arity: 4, Since: "7.2.0", Group: "generic",
-			Flags:      command.NoScript | command.Blocking,
+			Flags:      command.Blocking,
 			Also:       []string{"connection"},
 			Summary:    "Waits until what this connection has written is on the disks of replicas",
 			Complexity: "O(1)",
@@ -120,7 +120,7 @@ func wait(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		held, err := s.inspect.Data().WaitReplicas(ctx, want.Replicas)
 		return Copies{Replicas: held}, err
 	}
-	if c.standalone {
+	if c.standalone && !c.scripted.is {
 		count = c.countInGroups(copiesQuestion{Want: want})
 	}
 	awaitCopies(c, want, limit, w, count, func(w *resp.Writer, held Copies) {
@@ -150,7 +150,7 @@ func waitAOF(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	data, want := s.inspect.Data(), Copies{Local: int(local), Replicas: replicaCount(n)}
 	state := cmp.Or(c.wroteTo, data.StateID())
 	count := func(ctx context.Context) (Copies, error) { return data.WaitSynced(ctx, state, want) }
-	if c.standalone {
+	if c.standalone && !c.scripted.is {
 		count = c.countInGroups(copiesQuestion{Want: want, Synced: true})
 	}
 	awaitCopies(c, want, limit, w, count, func(w *resp.Writer, held Copies) {

@@ -277,7 +277,7 @@ func ownsAll(m *slotmap.Map, owner slotmap.GroupID, args [][]byte, keys []int) b
 
 // opSlot returns the slot of a call's op.
 func (q *call) opSlot(c *Conn) int32 {
-	if q.cross || q.spec.Flags.Has(command.Script) && q.mayUseAllSlots(c) ||
+	if q.cross || q.spec.Flags.Has(command.Script) && c.crossSlots() ||
 		c.standalone && q.spec.ReadsAnySlot(q.args) {
 		return fsm.ManySlots
 	}

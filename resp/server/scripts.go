@@ -150,7 +150,11 @@ func (s *Server) countCalled(c fsm.Called, demoted bool) {
 		return
 	}
 	s.stats.Commands.Add(1)
-	if known := s.scriptCalls.known[c.Spec]; known != nil {
+	known := s.scriptCalls.known[c.Spec]
+	if known == nil { // a command of the frontend
+		known = s.table.Find([]byte(c.Spec.Name))
+	}
+	if known != nil {
 		stat := s.history.Stat(nil, known)
 		stat.Calls.Add(1)
 		if len(c.Reply) > 0 && c.Reply[0] == '-' {
@@ -346,20 +350,6 @@ func awaitFunction(c *Conn, name string) bool {
 func readsFcall(c *Conn, args [][]byte) bool {
 	f := c.srv.topology.Map().Function(string(args[1]))
 	return f != nil && slices.Contains(f.Flags, "no-writes")
-}
-
-// mayUseAllSlots reports whether a script or function may use all slots that are served here,
-// by the configuration or by its own flag.
-func (q *call) mayUseAllSlots(c *Conn) bool {
-	s := c.srv
-	switch m := s.topology.Map(); {
-	case c.crossSlots():
-		return true
-	case q.spec.Program == command.FunctionName:
-		f := m.Function(string(q.args[1]))
-		return f != nil && slices.Contains(f.Flags, "allow-cross-slot-keys")
-	}
-	return s.scripts.Engine.AllowsCrossSlotKeys(q.args[1])
 }
 
 // refuseScriptWrites rewrites the reply at mark if a script on a replica tried to write. The script

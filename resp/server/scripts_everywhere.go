@@ -7,9 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
-	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/acl"
+	"github.com/redoubtdb/redoubt/resp/server/cluster"
 	"github.com/redoubtdb/redoubt/resp/server/scripts"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -142,8 +143,8 @@ func (s *Server) ForwardedCaller(name, rules string) command.Caller {
 	return caller{user: acl.Parse(s.accounts.commands, name, rules)}
 }
 
-// DebugInScript is fsm.Op.Debug.
-func (*Server) DebugInScript(args [][]byte, w *resp.Writer) { debugInScript(args, w) }
+// ForwardedCall is fsm.Op.Front of a script that a proxy has sent.
+func (s *Server) ForwardedCall(call fsm.FrontCall) { s.callFront(call, cluster.Caller{}) }
 
 // BusyText returns the BUSY error for the script or function that is running here.
 func (s *Server) BusyText() string { return s.busyText() }

@@ -292,8 +292,7 @@ func (s *Server) buildTable(data []*command.Spec) error {
 }
 
 // FrontSpecs returns the specs of the commands that only the frontend runs; data are the state
-// machine's. In the state machine's table they make the difference between a command that does not
-// exist and one that scripts may not call.
+// machine's.
 func FrontSpecs(data []*command.Spec) ([]*command.Spec, error) {
 	scripts, err := findScripts(data)
 	if err != nil {

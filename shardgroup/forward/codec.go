@@ -49,7 +49,6 @@ const (
 	opPlace // a command of the frontend inside a transaction
 	opPublishes
 	opCaller
-	opSingleSlotCalls
 	opDebug
 
 	opFlagsKnown = 1<<iota - 1
@@ -124,7 +123,7 @@ func flagsOf(op *fsm.Op) uint64 {
 		bit(op.Notes != nil && op.Notes.Timed, opTimed)
 	if isScript(op) {
 		flags |= opScript | bit(op.Notes != nil && op.Notes.Caller != nil, opCaller) |
-			bit(op.SingleSlotCalls, opSingleSlotCalls) | bit(op.Debug != nil, opDebug)
+			bit(op.Debug, opDebug)
 	}
 	return flags
 }
@@ -250,11 +249,11 @@ func (d *decoder) receipt() fsm.Receipt {
 // pieceDecoder reads a piece at the leader.
 type pieceDecoder struct {
 	decoder
-	piece    *piece
-	table    *command.Table
-	frontend func() Frontend
-	caller   func(name, rules []byte) command.Caller
-	last     *command.Spec // a command is often repeated
+	piece  *piece
+	table  *command.Table
+	front  func(fsm.FrontCall)
+	caller func(name, rules []byte) command.Caller
+	last   *command.Spec // a command is often repeated
 }
 
 // decode fills the piece. Its ops alias the message.
@@ -342,13 +341,10 @@ func (d *pieceDecoder) command(op *fsm.Op, script bool) {
 
 func (d *pieceDecoder) script(op *fsm.Op, flags uint64, at position) {
 	p := d.piece
-	op.SingleSlotCalls = flags&opSingleSlotCalls != 0
+	op.Front, op.Debug = d.front, flags&opDebug != 0
 	op.Calls = func(c fsm.Called) { p.noteCall(at, &c) }
 	if flags&opCaller != 0 {
 		op.Notes.Caller = d.caller(d.bytes(), d.bytes())
-	}
-	if flags&opDebug != 0 {
-		op.Debug = d.frontend().DebugInScript
 	}
 }
 

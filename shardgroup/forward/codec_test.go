@@ -68,14 +68,10 @@ func findUser(name, rules []byte) command.Caller {
 	return user{name: string(name), rules: string(rules)}
 }
 
-type frontend struct{ Frontend }
-
-func (frontend) DebugInScript([][]byte, *resp.Writer) {}
-
 func decodePiece(message []byte) (*piece, error) {
 	p := newPiece()
 	d := pieceDecoder{decoder: decoder{rest: message}, piece: p, table: table,
-		frontend: func() Frontend { return frontend{} }, caller: findUser}
+		caller: findUser}
 	return p, d.decode()
 }
 
@@ -206,7 +202,6 @@ func FuzzEnds(f *testing.F) {
 			t.Errorf("%v, and yet the job has gone on: %s", err, state())
 		}
 
-		p.dep.Frontend = func() Frontend { return frontend{} }
 		s := &session{proxy: p, ctx: t.Context(), findCaller: findUser, waiters: map[uint64]*waiter{},
 			dismissed: map[uint64]bool{}, calls: map[uint64]context.CancelFunc{}}
 		var b batch

@@ -131,7 +131,7 @@ func takeCall(d *decoder, table *command.Table, op *fsm.Op) {
 	}
 	if c.Refused && op.Notes != nil && op.Notes.Caller != nil {
 		// The leader has asked the same user, but only this node knows the client for ACL LOG.
-		if s, _ := table.Resolve(c.Args); s != nil && s.Runs() && !s.Flags.Has(command.NoScript) {
+		if s, _ := table.Resolve(c.Args); s != nil && !s.Flags.Has(command.NoScript) {
 			op.Notes.Caller.Refuse(s, c.Args)
 		}
 	}

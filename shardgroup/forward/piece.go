@@ -73,7 +73,7 @@ func (s *session) decodePiece(b *batch, body []byte) (*piece, error) {
 		body = p.message
 	}
 	d := pieceDecoder{decoder: decoder{rest: body}, piece: p, table: s.proxy.dep.Table,
-		frontend: s.proxy.dep.Frontend, caller: s.findCaller, last: b.last}
+		front: s.proxy.front, caller: s.findCaller, last: b.last}
 	if err := d.decode(); err != nil {
 		return nil, err
 	}

@@ -69,7 +69,7 @@ import (
 // Frontend is what a leader needs of its own frontend to run the scripts of other nodes' clients.
 type Frontend interface {
 	ForwardedCaller(name, rules string) command.Caller
-	DebugInScript(args [][]byte, w *resp.Writer)
+	ForwardedCall(fsm.FrontCall)
 	BusyText() string
 }
 
@@ -111,6 +111,8 @@ type Proxy struct {
 	wake     chan struct{} // for retryLoop; capacity 1
 	handlers sync.Map      // of handler, by name
 
+	front func(fsm.FrontCall) // fsm.Op.Front of the scripts that run here
+
 	sessions                                     atomic.Int64
 	forwarded, resolved, repeated, indeterminate atomic.Uint64
 
@@ -132,6 +134,7 @@ func Open(d Deps) (*Proxy, error) {
 		links: map[slotmap.GroupID]*link{}, waits: map[*fsm.Waiting]*job{}, watches: map[uint64]*link{},
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
+	p.front = func(c fsm.FrontCall) { d.Frontend().ForwardedCall(c) }
 	p.handlers.Store(callResolve, handler(serveResolve))
 	p.handlers.Store(callWatch, handler(serveWatch))
 	var err error

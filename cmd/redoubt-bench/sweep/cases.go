@@ -147,7 +147,7 @@ func (c *catalog) add(clauses []template) error {
 			return err
 		}
 		k.flags |= spec.Flags
-		if !spec.Runs() { // scripts call only what the state machine runs
+		if !spec.Runs() { // the frontend's commands are measured only by themselves
 			k.flags |= command.NoScript
 		}
 		c.covered[spec] = true

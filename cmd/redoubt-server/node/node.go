@@ -76,11 +76,7 @@ func Start(d Deps, cfg *config.Live) (*Node, error) {
 	engine := lua.NewEngine(
 		func() []slotmap.Library { return n.topology.Map().Libraries() }, scriptLog(d.Logger))
 	specs := append(command.Specs(), lua.Specs(engine)...)
-	fronts, err := server.FrontSpecs(specs)
-	if err != nil {
-		return nil, fmt.Errorf("node: the command table: %w", err)
-	}
-	table, err := command.NewTable(specs, fronts)
+	table, err := server.MachineTable(specs)
 	if err != nil {
 		return nil, fmt.Errorf("node: the command table: %w", err)
 	}

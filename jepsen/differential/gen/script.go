@@ -39,8 +39,8 @@ func forward() []string {
 	}
 }
 
-// strayed reports whether a request may name keys of other slots. A script of Redis may
-// touch all slots of its node; here it has one.
+// strayed reports whether a request may name keys of other slots. The versions of Redis
+// differ in their errors for a call whose keys are in several.
 func strayed(args []string) bool {
 	switch strings.ToUpper(args[0]) {
 	case "KEYS", "SCAN", "DBSIZE", "RANDOMKEY", "FLUSHALL", "FLUSHDB":

@@ -3,6 +3,7 @@ package slots
 import (
 	"context"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -119,12 +120,12 @@ func TestScriptAllowsCrossSlotKeys(t *testing.T) {
 		defer conn.Close()
 		conn.Do("MULTI")
 		conn.Do("EVALSHA", sha, "1", a, b)
-		conn.Do("FCALL", "plain", "1", a, b) // unlike in Redis: see docs/divergence.md
-		if got := conn.Do("EXEC").Value.String(); got != "[4 5]" {
+		conn.Do("FCALL", "plain", "1", a, b)
+		if got := conn.Do("EXEC").Value.String(); !strings.Contains(got, oneSlot) {
 			t.Errorf("with and without the flag in one transaction: %v", got)
 		}
 		simtest.FailOverTo(t, c, 2)
-		if got := simtest.Do(t, c, 2, "EVAL_RO", reading, "1", a, b); got != "5" {
+		if got := simtest.Do(t, c, 2, "EVAL_RO", reading, "1", a, b); got != "4" {
 			t.Errorf("the former replica has %q", got)
 		}
 		simtest.Verify(t, c)

@@ -35,6 +35,18 @@ func (h *Handler) For(database uint32, caller Caller) *Handler {
 	return &other
 }
 
+// Seeing returns a Handler that looks at these keys, in place of those of Deps.Data.
+func (h *Handler) Seeing(keys SlotKeys) *Handler {
+	other := *h
+	other.node.Data = func() Data { return otherKeys{keys, h.node.Data()} }
+	return &other
+}
+
+type otherKeys struct {
+	SlotKeys
+	DataState
+}
+
 // Command is one subcommand of CLUSTER.
 type Command struct {
 	Spec *command.Spec // its name without "cluster|"
@@ -51,6 +63,9 @@ type Command struct {
 
 	// SeesKeys says that Run looks at the node's keys, so it must not run while they are loaded.
 	SeesKeys bool
+
+	// Local says that an administrative command only shows what this node knows.
+	Local bool
 }
 
 // Flags that the commands have in common.

@@ -19,7 +19,7 @@ func groupCommands() []Command {
 			Summary:    "Lists this node's connections on the bus",
 			Complexity: "O(N) for N nodes",
 		}},
-		{Run: (*Handler).groups, Spec: &command.Spec{
+		{Run: (*Handler).groups, Local: true, Spec: &command.Spec{
 			Name: "groups", Arity: 2, Flags: flagsAdmin, Since: "7.0.0", Tips: []string{vague},
 			Summary:    "Show the Raft groups this node is a member of",
 			Complexity: "O(N) where N is the number of their members",

@@ -39,7 +39,7 @@ func migrationCommands() []Command {
 			Summary:    "Moves slots with their keys to other nodes",
 			Complexity: "O(N) where N is the number of slots",
 		}},
-		{Run: (*Handler).getMigrations, Spec: &command.Spec{
+		{Run: (*Handler).getMigrations, Local: true, Spec: &command.Spec{
 			Name: "getslotmigrations", Arity: 2, Flags: flagsAdmin | command.NoAsyncLoading,
 			Since:      "9.0.0",
 			Summary:    "Returns the migrations of slots from and to this node's shard",

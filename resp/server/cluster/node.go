@@ -160,10 +160,20 @@ type Inspector interface {
 // Data looks into the keys and the replication of this node's own group, locally and without a
 // quorum.
 type Data interface {
-	Keys() (keys, expires int)
+	SlotKeys
+	DataState
+}
+
+// SlotKeys is the part of Data that waits for the locks of slots.
+type SlotKeys interface {
 	CountKeysInSlot(database uint32, slot uint16) int
 	BytesInSlot(slot uint16) int64 // approximate memory of its keys in all databases
 	KeysInSlot(database uint32, slot uint16, n int) [][]byte
+}
+
+// DataState is the rest of Data.
+type DataState interface {
+	Keys() (keys, expires int)
 	HasRoom(bytes int64) bool // whether the bytes fit into maxmemory, after eviction if need be
 	Loading() bool            // whether it is a master of slots, and has not applied its log yet
 	Replication() ReplicationStatus

@@ -31,16 +31,16 @@ func nodeCommands() []Command {
 			Summary:    "Lists the groups with their slots and nodes",
 			Complexity: perNode,
 		}},
-		{Run: (*Handler).replicas, Spec: &command.Spec{
+		{Run: (*Handler).replicas, Local: true, Spec: &command.Spec{
 			Name: "replicas", Arity: 3, Flags: flagsAdmin, Since: "5.0.0", Tips: []string{vague},
 			Summary: "Lists a master's replicas", Complexity: "O(1)",
 		}},
-		{Run: (*Handler).replicas, Spec: &command.Spec{
+		{Run: (*Handler).replicas, Local: true, Spec: &command.Spec{
 			Name: "slaves", Arity: 3, Flags: flagsAdmin, Since: "3.0.0", Tips: []string{vague},
 			Summary: "Lists a master's replicas", Complexity: "O(1)",
 			DeprecatedSince: "5.0.0", ReplacedBy: "`CLUSTER REPLICAS`",
 		}},
-		{Run: (*Handler).failureReports, Spec: &command.Spec{
+		{Run: (*Handler).failureReports, Local: true, Spec: &command.Spec{
 			Name: "count-failure-reports", Arity: 3, Flags: flagsAdmin, Since: "3.0.0",
 			Tips:       []string{vague},
 			Summary:    "Answers 1 if a node is marked as failed, else 0",

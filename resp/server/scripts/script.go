@@ -16,8 +16,6 @@ type Engine interface {
 	Compile(script []byte) error
 	// ReadOnly reports whether a script declares the flag no-writes.
 	ReadOnly(script []byte) bool
-	// AllowsCrossSlotKeys reports whether it declares the flag allow-cross-slot-keys.
-	AllowsCrossSlotKeys(script []byte) bool
 	Load(code []byte) (slotmap.Library, error)
 }
 
