@@ -6,12 +6,11 @@ import "encoding/binary"
 // inversion. hash/crc64 is not used: it inverts at both ends, and for a custom polynomial it
 // rebuilds its tables for every large input.
 
-const jones = 0x95ac9329ac4bc9b5
-
 // crcTables are the lookup tables for slicing-by-8. They are read-only.
 var crcTables = makeCRCTables()
 
 func makeCRCTables() *[8][256]uint64 {
+	const jones = 0x95ac9329ac4bc9b5
 	var t [8][256]uint64
 	for i := range t[0] {
 		crc := uint64(i)
@@ -35,44 +34,6 @@ func makeCRCTables() *[8][256]uint64 {
 
 // updateCRC continues a checksum.
 func updateCRC(crc uint64, b []byte) uint64 {
-	if canFold && len(b) >= 2*foldBytes {
-		return foldedCRC(crc, b)
-	}
-	return tableCRC(crc, b)
-}
-
-const (
-	foldBytes  = 64
-	foldAtOnce = 256 << 10 // the scheduler cannot interrupt assembly
-)
-
-// foldFactors move the two halves of 16 bytes foldBytes on. A product of reflected numbers has one
-// more factor x.
-var foldFactors = [2]uint64{powerOfX(8*foldBytes + 64 - 1), powerOfX(8*foldBytes - 1)}
-
-// powerOfX returns x to the n, modulo the polynomial, reflected.
-func powerOfX(n int) uint64 {
-	p := uint64(1 << 63)
-	for range n {
-		p = p>>1 ^ p&1*jones
-	}
-	return p
-}
-
-// foldedCRC uses multiplication without carry. fold adds each whole block of b to a state, which
-// then has the same checksum as the state before it and the block together.
-func foldedCRC(crc uint64, b []byte) uint64 {
-	state := [foldBytes]byte(b)
-	binary.LittleEndian.PutUint64(state[:], binary.LittleEndian.Uint64(b)^crc)
-	for b = b[foldBytes:]; len(b) >= foldBytes; {
-		n := min(len(b)&^(foldBytes-1), foldAtOnce)
-		fold(&state, &foldFactors, b[:n])
-		b = b[n:]
-	}
-	return tableCRC(tableCRC(0, state[:]), b)
-}
-
-func tableCRC(crc uint64, b []byte) uint64 {
 	t := crcTables
 	for ; len(b) >= 8; b = b[8:] {
 		crc ^= binary.LittleEndian.Uint64(b)
