@@ -46,7 +46,7 @@ func TestSnapshotOfDatabases(t *testing.T) {
 		r.do(r.in(uint32(i%3*5), fmt.Sprintf("SET k%d %d PX %d", i/2, i, 5000+i)), r.in(70, "FLUSHDB"))
 	}
 	r.do(r.in(9, "SET gone 1"), r.in(9, "DEL gone"))
-	want := []DatabaseSize{{0, 334, 334, 6499}, {5, 333, 333, 6499}, {10, 333, 333, 6500}}
+	want := []DatabaseSize{{0, 334, 334, 6499, 0}, {5, 333, 333, 6499, 0}, {10, 333, 333, 6500, 0}}
 	if got := r.m.Databases(); !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}

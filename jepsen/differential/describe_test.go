@@ -139,7 +139,8 @@ func (c *client) isOurs(t *testing.T, name string) bool {
 	t.Helper()
 	switch name {
 	case "cluster|groups", "cluster|verify", "cluster|rebalance", "cluster|recover",
-		"cluster|health", "cluster|backup": // ours
+		"cluster|health", "cluster|backup",
+		"expiry", "expiry|pause", "expiry|renew", "expiry|resume", "expiry|help": // ours
 		return true
 	}
 	_, docs := c.ask(t, "COMMAND", "DOCS", name)

@@ -82,6 +82,7 @@ func (p *rawParser) mapping(n int) any {
 func notInRedis() []string {
 	names := []string{
 		"cluster|backup", "cluster|health",
+		"expiry", "expiry|pause", "expiry|renew", "expiry|resume", "expiry|help",
 		"cluster|groups", "cluster|verify", "cluster|rebalance", "cluster|recover",
 		"eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro",
 	}
