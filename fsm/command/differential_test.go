@@ -105,6 +105,7 @@ func runFamily(
 	}
 	switch f.Name {
 	case "geo", "hyperloglog", "all": // distances differ in the last digit; PFCOUNT writes in Redis
+	case "zset": // our digests have the scores of Redis 7.0, with which the tests of import compare
 	default:
 		p.step(t, gen.Step{Args: []string{"DEBUG", "DIGEST"}})
 	}

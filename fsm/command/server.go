@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"strconv"
 
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
@@ -237,7 +238,7 @@ func (d *redisDigest) elements(v keyspace.Value) {
 			return true
 		case keyspace.KindZSet:
 			element.mix(e.A)
-			element.mix(resp.AppendShortest(nil, e.Score))
+			element.mix(digestScore(e.Score))
 		case keyspace.KindHash:
 			element.mix(e.A)
 			element.mix(e.B)
@@ -248,6 +249,15 @@ func (d *redisDigest) elements(v keyspace.Value) {
 		d.combine(element[:])
 		return true
 	})
+}
+
+// digestScore returns a score with the 17 digits of Redis 7.0, so that all releases of Redoubt have
+// the same digests.
+func digestScore(score float64) []byte {
+	if math.IsInf(score, 0) {
+		return resp.AppendDouble(nil, score)
+	}
+	return strconv.AppendFloat(nil, score, 'g', 17, 64)
 }
 
 func debugDigestValue(c *Ctx) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -217,7 +218,13 @@ func (r *reader) value(key, kind string) string {
 	case "set":
 		return fmt.Sprintf("%+q", slices.Sorted(slices.Values(texts(r.do("SMEMBERS", key)))))
 	case "zset":
-		return fmt.Sprintf("%+q", texts(r.do("ZRANGE", key, "0", "-1", "WITHSCORES")))
+		pairs := texts(r.do("ZRANGE", key, "0", "-1", "WITHSCORES"))
+		for i := 1; i < len(pairs); i += 2 { // with 17 digits, as release 0.2.0 answers
+			if score, err := strconv.ParseFloat(pairs[i], 64); err == nil && !math.IsInf(score, 0) {
+				pairs[i] = strconv.FormatFloat(score, 'g', 17, 64)
+			}
+		}
+		return fmt.Sprintf("%+q", pairs)
 	case "hash":
 		return r.hash(key)
 	case "stream":

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -195,6 +196,9 @@ func randomText(seed int) string {
 	return string(b)
 }
 
+// activeTime is a field of consumers that Redis 7.0 lacks.
+var activeTime = regexp.MustCompile(` active-time -?\d+`)
+
 // fingerprints are the databases, names, digests, times to expire, and groups of all keys of a
 // node.
 func fingerprints(t *testing.T, addr string) (all []string) {
@@ -214,7 +218,8 @@ func fingerprints(t *testing.T, addr string) (all []string) {
 				conn.Do("DEBUG", "DIGEST-VALUE", name).Value.String(),
 				conn.Do("PEXPIRETIME", name).Value.String()}
 			if conn.Do("TYPE", name).Value.String() == "stream" {
-				parts = append(parts, conn.Do("XINFO", "STREAM", name, "FULL").Value.String())
+				full := conn.Do("XINFO", "STREAM", name, "FULL").Value.String()
+				parts = append(parts, activeTime.ReplaceAllString(full, ""))
 			}
 			all = append(all, strings.Join(parts, " "))
 		}
