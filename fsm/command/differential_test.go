@@ -173,7 +173,7 @@ func (p *pair) compareState(t *testing.T) {
 		if read, ok := gen.ReadBack(kind.Text, key); ok {
 			p.step(t, read)
 			p.exchange(t, key)
-			p.step(t, read)
+			p.step(t, gen.Restored(read))
 		}
 	}
 }

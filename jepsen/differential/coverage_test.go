@@ -83,7 +83,7 @@ func (c *client) compareDumps(t *testing.T) {
 			}
 		}
 	}
-	c.compareState(t)
+	c.compareStateBy(t, gen.Restored)
 }
 
 // noteCalls adds the commands that redis-server has run to s.called. It has not run one that it

@@ -52,12 +52,17 @@ func compareFamily(t *testing.T, s *servers, f gen.Family, proto int, seed uint6
 // compareState reads everything back.
 func (c *client) compareState(t *testing.T) {
 	t.Helper()
+	c.compareStateBy(t, func(read gen.Step) gen.Step { return read })
+}
+
+func (c *client) compareStateBy(t *testing.T, adapt func(gen.Step) gen.Step) {
+	t.Helper()
 	c.say(t, gen.Step{Args: []string{"DBSIZE"}})
 	for _, key := range gen.KeyNames() {
 		c.say(t, gen.Step{Args: []string{"PEXPIRETIME", key}, Compare: reply.Near(gen.TTLSlackMs)})
 		for _, kind := range gen.Kinds() {
 			if read, ok := gen.ReadBack(kind, key); ok {
-				c.say(t, read) // of another type: WRONGTYPE from both
+				c.say(t, adapt(read)) // of another type: WRONGTYPE from both
 			}
 		}
 	}

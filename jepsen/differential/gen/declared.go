@@ -61,3 +61,18 @@ func withShortScores(args []string, v reply.Value) reply.Value {
 	}
 	return v
 }
+
+// Restored returns a request that reads a key after Redis has restored our payload. Redis skips the
+// active times in it, so that no consumer seems to have never been active.
+func Restored(s Step) Step {
+	active := func(v reply.Value) reply.Value {
+		raw := strings.ReplaceAll(string(v.Raw), "active-time\r\n:-1\r\n", "active-time\r\n:0\r\n")
+		if parsed, err := reply.Parse([]byte(raw)); err == nil {
+			return parsed
+		}
+		return v
+	}
+	plain := s
+	s.Compare = func(want, got reply.Value) bool { return plain.Equal(active(want), active(got)) }
+	return s
+}
