@@ -175,9 +175,9 @@ func (a *Access) explain(ctx context.Context, addr string, err error) error {
 	case op != nil && op.Op == "remote error":
 		return says("the node at %s refuses the connection (%v): give --cert and --key with a "+
 			"certificate that it trusts", addr, op.Err)
-	case closed && a.TLS:
-		return says("%s closes the connection: if it does not speak TLS, leave out --tls%s", addr,
-			busHint(addr))
+	case closed && a.TLS: // redis-server may reset the connection before its alert is read
+		return says("%s closes the connection: if it does not speak TLS, leave out --tls; if it "+
+			"wants a certificate, give --cert and --key%s", addr, busHint(addr))
 	case closed:
 		return says("%s closes the connection: if it speaks TLS only, give --tls and the "+
 			"certificates%s", addr, busHint(addr))

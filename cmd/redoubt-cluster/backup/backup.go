@@ -58,7 +58,10 @@ Examples:
 			if err := j.parse(cmd); err != nil {
 				return err
 			}
-			if err := j.run(ctx); err != nil {
+			if err := j.run(ctx); errors.Is(err, access.ErrNotANode) {
+				return fmt.Errorf("no backup was made: %w. A single server has none: "+
+					"redis-cli --rdb FILE takes its backup", err)
+			} else if err != nil {
 				return fmt.Errorf("no backup was made: %w", err)
 			}
 			return nil

@@ -91,7 +91,8 @@ func parseSource(text string, a *access.Access) error {
 			"A password with special characters may stand in $" + passwordVariable)
 	}
 	if strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
-		return errors.New("--follow copies all databases: leave out what follows HOST:PORT")
+		return errors.New("--follow copies all databases: leave out what follows HOST:PORT. " +
+			"A password with special characters may stand in $" + passwordVariable)
 	}
 	addr, err := access.ParseAddr(net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "6379")))
 	if err != nil {

@@ -123,10 +123,24 @@ func (m *migration) prepare(ctx context.Context) (err error) {
 	if err := m.checkTarget(ctx); err != nil {
 		return err
 	}
-	if err := m.findShards(ctx); err != nil {
-		return fmt.Errorf("the source: %w", inSourceTerms(err))
+	if err := m.checkSource(ctx); err != nil {
+		return err
 	}
 	return m.takeLease(ctx)
+}
+
+// sourceRights are the ACL rules that the source's user needs, from Redis 7.0 on.
+const sourceRights = "~* +@read +@connection +@transaction +psync +replconf +info +cluster " +
+	"+function"
+
+func (m *migration) checkSource(ctx context.Context) error {
+	switch err := m.findShards(ctx); {
+	case target.IsRefused(err):
+		return fmt.Errorf("the source: %w. Its user needs %s", err, sourceRights)
+	case err != nil:
+		return fmt.Errorf("the source: %w", inSourceTerms(err))
+	}
+	return nil
 }
 
 func (m *migration) checkTarget(ctx context.Context) (err error) {

@@ -20,6 +20,7 @@ func TestSourceAddresses(t *testing.T) {
 		{"redis://:secret@host:7", "", `[host:7] "" "secret" false`},
 		{"redis://secret@host:7", "", `[host:7] "" "secret" false`},
 		{"redis://:secret@host:7/2", "", "copies all databases"},
+		{"redis://:a@b/secret@host:7", "", passwordVariable},
 		{"redis://ann:secret/@host:7", "", "wants redis://"},
 		{"redis://ann:secret%@host:7", "", "wants redis://"},
 		{"host:7", "", "wants redis://"},

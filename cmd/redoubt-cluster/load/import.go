@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v3"
@@ -70,6 +71,8 @@ func findSources(paths []string) (sources []source, err error) {
 	for i, path := range paths {
 		info, err := os.Stat(path)
 		switch {
+		case err != nil && strings.Contains(path, "://"): // not quoted: it may have a password
+			return nil, errors.New("a URL is no file: import --follow URL copies a running Redis")
 		case err != nil:
 			return nil, err
 		case !info.IsDir() && !info.Mode().IsRegular():

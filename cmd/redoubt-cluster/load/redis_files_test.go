@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/backup"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 )
@@ -71,6 +72,7 @@ func TestImportOfRedisDirectory(t *testing.T) {
 	loads(dir)
 	loads(parts)
 	loads(filepath.Join(parts, "appendonly.aof.manifest"))
+	refuses("import --follow", "redis://127.0.0.1:1")
 	refuses("only a part", filepath.Join(parts, "appendonly.aof.2.base.rdb"))
 
 	appendTo(t, incr, "*2\r\n$4\r\nINCR\r\n$4\r\nlast\r\n")
@@ -124,6 +126,11 @@ func TestStartBesideRedisData(t *testing.T) {
 		holds(t, c, digest)
 		start("", "")
 		holds(t, c, digest)
+		err := backup.Command().Run(t.Context(), []string{"backup", "--addr", c.Addr(0),
+			filepath.Join(t.TempDir(), "backup")})
+		if !strings.Contains(fmt.Sprint(err), "redis-cli --rdb") {
+			t.Errorf("a backup of a single server ends with %v", err)
+		}
 		check(t, c.Call(0, "FLUSHALL").Err)
 		check(t, c.Call(0, "SAVE").Err)
 		start("appendonly yes", "")
@@ -137,6 +144,8 @@ func TestStartBesideRedisData(t *testing.T) {
 		start("appendonly yes\ndatabases 2", "has keys in database 2")
 		start("appendonly yes\naof-load-truncated no", "it ends inside a command")
 		start("dbfilename other.rdb", "set appendonly yes")
+		check(t, os.WriteFile(filepath.Join(c.Dir, "packed.rdb"), []byte("\x1f\x8b123456789"), 0o600))
+		start("dbfilename packed.rdb", "Replace that file")
 		start("appendonly yes", "")
 		holds(t, c, digest)
 	})
@@ -165,6 +174,7 @@ func TestStartBesideRedisData(t *testing.T) {
 			err := c.Start(0)
 			config, _ := os.ReadFile(c.ConfigFile(0))
 			if !strings.Contains(fmt.Sprint(err), "redoubt-cluster import") ||
+				!strings.Contains(fmt.Sprint(err), "--cluster-enabled no") ||
 				string(config) != redisConfig {
 				t.Fatalf("the start ends with %v, and leaves the config file %q", err, config)
 			}

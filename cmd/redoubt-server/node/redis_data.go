@@ -13,6 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/metaraft/membership"
 	"github.com/redoubtdb/redoubt/persistence/aof"
 	"github.com/redoubtdb/redoubt/persistence/aof/replay"
+	"github.com/redoubtdb/redoubt/persistence/rdb"
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -49,7 +50,8 @@ func findRedisData(d Deps, cfg *config.Config) (*aof.Data, error) {
 	case !cfg.Standalone.Alone:
 		return nil, fmt.Errorf("%s has data of a redis-server, which a new node of a cluster does "+
 			"not load: give the node another dir, form the cluster, and run "+
-			"redoubt-cluster import %s --addr HOST:PORT", path, path)
+			"redoubt-cluster import %s --addr HOST:PORT. A single server, with "+
+			"--cluster-enabled no, loads them itself", path, path)
 	case chosen == "":
 		return nil, fmt.Errorf("%s has data of a redis-server, which appendonly %s passes over: "+
 			"set appendonly %s to load them, or move them away to begin empty",
@@ -95,7 +97,10 @@ func (n *Node) readRedisData(data *aof.Data) (*keyspace.Keyspace, []slotmap.Libr
 	truncated, _ := n.Config.Load().Value("aof-load-truncated")
 	keys, result, err := replay.Load(n.Ctx, data,
 		replay.Options{RefuseTruncated: truncated == "no", Names: n.table})
+	inDump, _ := errors.AsType[*rdb.Error](err)
 	switch {
+	case inDump != nil && inDump.Offset == 0: // there is nothing to salvage
+		return nil, nil, fmt.Errorf("%w. Replace that file, or move it away to begin empty", err)
 	case errors.As(err, new(*replay.DamageError)):
 		return nil, nil, fmt.Errorf(remedy, err, "--salvage", data.Path, "what stands before that")
 	case err != nil:
