@@ -61,6 +61,8 @@ func ownDirectives() map[string]string {
 		"acl-rescue":               "ours",
 		"cluster-allow-cross-slot": "ours",
 		"availability-zone":        "of Valkey 8.1",
+		"primaryauth":              "Valkey's, as the next ones",
+		"primaryuser":              "-",
 		"cluster-databases":        "Valkey's",
 
 		"cluster-slot-stats-enabled": "of Valkey 8.0",

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/redoubtdb/redoubt/jepsen/differential/gen"
+	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 )
 
@@ -14,7 +15,12 @@ const trackingSteps = 1300
 
 // compareTracking lets clients track keys in all modes, read them and change them. The first client
 // mostly listens to what the others redirect to it. push_test.go says how pushes are compared.
+// The other server is Redis 7.0, which tracks the keys that a script declares (docs/divergence.md).
 func compareTracking(t *testing.T, s *servers) {
+	older := *s
+	older.redis = redis.StartCluster(t).Addr
+	s = &older
+	defer s.noteCalls(t)
 	for _, proto := range []int{2, 3} {
 		t.Run(fmt.Sprintf("resp%d", proto), func(t *testing.T) {
 			p := s.group(t, s.seed*1000+600+uint64(proto), proto)

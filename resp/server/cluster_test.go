@@ -104,7 +104,7 @@ func TestClusterErrorsAreRedis(t *testing.T) {
 		string(nodeOther))
 	realIDs := strings.NewReplacer("SELF", c.One.ID, "PARTNER", c.Replica.ID, "OTHER", c.Two.ID)
 	back := strings.NewReplacer(c.One.ID, string(nodeSelf), c.Replica.ID, string(nodePartner),
-		c.Two.ID, string(nodeOther))
+		c.Two.ID, string(nodeOther), "Invalid TCP ", "Invalid ") // as since Redis 7.2
 	for _, line := range wrongClusterCommands() {
 		want := back.Replace(c.One.Ask(strings.Split(realIDs.Replace(line), " ")...))
 		master.want(ids.Replace(line), want)
