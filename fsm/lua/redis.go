@@ -130,7 +130,11 @@ func (s *state) arguments(L *glua.LState) (args [][]byte, ok bool) {
 		case glua.LString:
 			text = append(text, v...)
 		case glua.LNumber:
-			text = resp.AppendDouble(text, float64(v)+0) // -0 becomes 0
+			if s.engine.format1 { // the digits that it has stored then
+				text = appendNumber(text, float64(v), 17)
+			} else {
+				text = resp.AppendDouble(text, float64(v)+0) // -0 becomes 0
+			}
 		}
 		args = append(args, text[from:len(text):len(text)])
 	}

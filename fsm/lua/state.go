@@ -313,11 +313,12 @@ func (s *state) openLibraries() {
 		{"coroutine", s.coroutineLibrary()}, {"bit", s.bitLibrary()},
 		{"cjson", s.jsonLibrary()},
 		{"cmsgpack", s.msgpackLibrary()}, {"struct", s.structLibrary()},
-		{"os", s.osLibrary()}, {"redis", s.redisLibrary()}, {"_G", g},
+		{"redis", s.redisLibrary()}, {"_G", g},
 	} {
 		g.RawSetString(l.name, s.locked(l.t))
 	}
-	if !s.engine.format1 { // a script of that time has failed at this name, and must again
+	if !s.engine.format1 { // a script of that time has failed at these names, and must again
+		g.RawSetString("os", s.locked(s.osLibrary()))
 		g.RawSetString("server", g.RawGetString("redis")) // Valkey's name
 	}
 	mt := s.L.CreateTable(0, 1)

@@ -82,6 +82,28 @@ func TestFormat1Revisions(t *testing.T) {
 	}
 }
 
+// A script of release 0.1.0 stores what it has stored then.
+func TestFormat1Scripts(t *testing.T) {
+	table, err := command.NewTable(format1Specs(0, nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	machine := fsm.New(fsm.Options{Table: table})
+	machine.ChangeGates([]fsm.GateChange{{To: slotmap.SlotCount - 1, Gate: fsm.GateOwned, Epoch: 1}})
+	const script = `redis.call('set',0.1,1);os.clock();redis.call('del',0.1)`
+	op := &fsm.Op{Args: bytes.Fields([]byte("EVAL " + script + " 0")), Slot: fsm.NoSlot}
+	op.Spec, _ = table.Resolve(op.Args)
+	var e fsm.Encoder
+	e.Begin(fsm.Header{Kind: fsm.KindCommands, Level: slotmap.LevelFirst})
+	e.AddOp(op)
+	if err := machine.Apply(1, 1, e.Finish(), nil); err != nil {
+		t.Fatal(err)
+	}
+	if machine.CountKeys(0, slotmap.KeySlot([]byte("0.10000000000000001"))) != 1 {
+		t.Error("the key is missing, or has other digits")
+	}
+}
+
 // dataStore returns the directory of a node's only data store.
 func dataStore(t *testing.T, dir string) string {
 	t.Helper()
