@@ -264,6 +264,9 @@ func clusterCommands() []front {
 			}
 			sub.Run(h, c.Context(), args, w)
 		}
+		if sub.Joins {
+			run = keepingMasterAuth(run)
+		}
 		looks := !sub.Pure && !sub.Spec.Flags.Has(command.Admin) // may scan the map or many keys
 		f := front{spec: sub.Spec, pure: sub.Pure, run: run, computes: looks, seesKeys: sub.SeesKeys,
 			local: sub.Local}

@@ -53,6 +53,7 @@ type accounts struct {
 	firstPassword   string      // requirepass when configured was last set
 	samePassword    bool        // CONFIG SET has repeated requirepass; guarded by renewing
 	hidesMasterAuth bool        // see checkMasterAuth
+	beganSingle     bool        // with no other node, and no users of a former cluster
 	log             acl.Log
 	kept            func() []*slotmap.User // Deps.KeptUsers
 
@@ -310,8 +311,8 @@ func (s *Server) warnOfUsers() {
 // checkMasterAuth objects to a configuration that has a password for nodes, and none for clients:
 // while the node lacks the cluster's users, any client can read masterauth, or send MEET. A new
 // node does not start so, unless the configuration describes the default user; or in protected
-// mode, which admits only clients of this machine, and then they are not shown masterauth. Others
-// warn.
+// mode, which admits only clients of this machine, and then they can neither see masterauth nor
+// join by it. Others warn.
 func (s *Server) checkMasterAuth(cfg *config.Config) error {
 	open := newUserList(s.ownUsers(cfg), "").defaultUser.Open()
 	if !open || cfg.Security.MasterAuth == "" || cfg.NeedsCertificates() {
@@ -324,8 +325,9 @@ func (s *Server) checkMasterAuth(cfg *config.Config) error {
 	switch unmeant := !slices.ContainsFunc(s.accounts.configured, isDefault); {
 	case unmeant && cfg.Network.ProtectedMode:
 		s.accounts.hidesMasterAuth = true
-		s.log.Warn("masterauth is set and requirepass is not: CONFIG GET hides masterauth, but any " +
-			"client of this machine may send CLUSTER MEET. Give the default user a password")
+		s.accounts.beganSingle = len(known.m.Nodes()) < 2 && !known.kept
+		s.log.Warn("masterauth is set and requirepass is not: it is hidden, but any client of this " +
+			"machine can have it after CONFIG REWRITE and a restart. Give the default user a password")
 		return nil
 	case unmeant && isNew:
 		return errors.New("masterauth is set and requirepass is not, so any client could read " +
@@ -335,6 +337,21 @@ func (s *Server) checkMasterAuth(cfg *config.Config) error {
 	s.log.Warn("any client may read masterauth and join the cluster whenever this node lacks " +
 		"the cluster's users: give the default user a password in the configuration")
 	return nil
+}
+
+const errMeetOpen = "ERR this node has masterauth and no password for clients, so anybody could " +
+	"make it join a cluster and read the keys. Put requirepass into its configuration and restart " +
+	"it. If clients are to need no password, say so with: user default on nopass ~* &* +@all"
+
+// keepingMasterAuth makes MEET refuse to let a single node join by a masterauth that it hides.
+func keepingMasterAuth(meet runner) runner {
+	return func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
+		if s.accounts.hidesMasterAuth && s.accounts.beganSingle && len(s.topology.Map().Nodes()) < 2 {
+			w.Error(errMeetOpen)
+			return
+		}
+		meet(s, c, args, w)
+	}
 }
 
 // readUserFile reads the aclfile; problem is why it cannot.

@@ -192,6 +192,9 @@ func TestOnlyMasterAuthInProtectedMode(t *testing.T) {
 				t.Errorf("%s: %s", line, got)
 			}
 		}
+		const meet, refused = "cluster meet 127.0.0.2 6379", "no password for clients"
+		c.hears(meet, refused, "config set requirepass mine", "OK", meet, refused,
+			"acl setuser me on", "OK", "cluster reset", "OK", meet, refused)
 	})
 }
 

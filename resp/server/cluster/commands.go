@@ -66,6 +66,9 @@ type Command struct {
 
 	// Local says that an administrative command only shows what this node knows.
 	Local bool
+
+	// Joins says that it may bring this node into another cluster.
+	Joins bool
 }
 
 // Flags that the commands have in common.

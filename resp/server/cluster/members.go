@@ -17,7 +17,7 @@ const busPortDistance = 10000
 // memberCommands change who is in the cluster and in which role.
 func memberCommands() []Command {
 	return []Command{
-		{Run: (*Handler).meet, Spec: &command.Spec{
+		{Run: (*Handler).meet, Joins: true, Spec: &command.Spec{
 			Name: "meet", Arity: -4, Flags: flagsChange, Since: "3.0.0",
 			Summary: "Brings this node and another into one cluster", Complexity: "O(1)",
 		}},
