@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -179,6 +180,32 @@ func TestMigrationsThatFail(t *testing.T) {
 			m.switchOver()
 		})
 	}
+}
+
+// A target that evicts is refused. A MOVE that the source has renamed arrives.
+func TestMigrationOfOddServers(t *testing.T) {
+	n := &node{Server: redis.Start(t, "--save", "", "--repl-diskless-sync-delay", "0",
+		"--rename-command", "move", "shift"), dial: proc.Dial}
+	n.public = n.Port
+	m := &migration{programs: build(t), t: t, source: &source{masters: []*node{n}}}
+	m.startTarget()
+	policy := func(name string) {
+		m.check(m.target.Call(3, "CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", name).Err)
+	}
+	policy("allkeys-lru")
+	m.startTool()
+	m.mustEnd(1, "evicts keys")
+
+	policy("noeviction")
+	m.startTool()
+	m.whileFollowing("the tool catches up", func() bool { return m.hasPrinted("Caught up") })
+	n.must(t, "SET", "k", "v")
+	n.must(t, "SHIFT", "k", "3")
+	m.whileFollowing("the key arrives", func() bool {
+		return slices.ContainsFunc(m.masters(), func(i int) bool {
+			return strings.Contains(m.target.Call(i, "INFO", "keyspace").Value.String(), "db3:keys=1")
+		})
+	})
 }
 
 // interruptUnderLoad has a writer of its own, which never pauses.

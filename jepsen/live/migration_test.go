@@ -90,6 +90,13 @@ func (m *migration) loadLibrary(step int) {
 // follow starts the tool, and waits until it has caught up.
 func (m *migration) follow(flags ...string) {
 	m.t.Helper()
+	m.startTool(flags...)
+	m.load.advance(20)
+	m.whileFollowing("the tool catches up", func() bool { return m.hasPrinted("Caught up") })
+}
+
+func (m *migration) startTool(flags ...string) {
+	m.t.Helper()
 	dir := m.t.TempDir()
 	m.output = filepath.Join(dir, "output")
 	out, err := os.Create(m.output)
@@ -114,8 +121,6 @@ func (m *migration) follow(flags ...string) {
 			m.t.Error("that has the password")
 		}
 	})
-	m.load.advance(20)
-	m.whileFollowing("the tool catches up", func() bool { return m.hasPrinted("Caught up") })
 }
 
 func (m *migration) hasPrinted(text string) bool {

@@ -150,7 +150,9 @@ func (a *applier) mend(ctx context.Context) error {
 		if a.source.close(); isFinal(err) {
 			return fmt.Errorf("the source: %w", err)
 		}
-		a.complain(fmt.Errorf("fetching keys: %w", err))
+		if ctx.Err() == nil { // else the end has closed the connection
+			a.complain(fmt.Errorf("fetching keys: %w", err))
+		}
 		return nil
 	}
 	if d.functions {

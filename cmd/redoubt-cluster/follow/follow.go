@@ -73,7 +73,7 @@ type migration struct {
 	*options
 	target    *target.Cluster
 	oneServer bool // the target has one address, so it may take a command over several slots
-	mayEvict  bool
+	mayEvict  bool // a node of the target has not told its policy
 	table     *command.Table
 	shards    []*shard
 	lease     string // the name of the pause of expiry
@@ -163,7 +163,12 @@ func (m *migration) checkTarget(ctx context.Context) (err error) {
 			"also those that the source does not have")
 	}
 	m.oneServer = len(m.target.Masters(target.AllSlots)) == 1
-	m.mayEvict = m.target.MayEvict(ctx)
+	var addr string
+	if addr, m.mayEvict = m.target.Evicting(ctx); addr != "" {
+		// The stream would make an evicted key anew, with a part of its value.
+		return fmt.Errorf("%s evicts keys, which would leave wrong values: send all nodes "+
+			"CONFIG SET maxmemory-policy noeviction, and set it back after the switch", addr)
+	}
 	return nil
 }
 

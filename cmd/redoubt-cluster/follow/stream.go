@@ -356,6 +356,10 @@ func (a *applier) foreignKeys(ctx context.Context, name string, args [][]byte) (
 	case !known:
 		if a.oneKey[name] = false; len(words) == 1 && len(words[0].Array()) >= 6 {
 			info := words[0].Array() // name, arity, flags, first key, last key, step
+			if real := info[0].String(); real == "move" || real == "copy" {
+				delete(a.oneKey, name)
+				return nil, nil // it is renamed, and its keys do not tell the other database
+			}
 			a.oneKey[name] = info[3].Integer() == 1 && info[4].Integer() == 1 &&
 				!strings.Contains(info[2].String(), "movablekeys")
 		}

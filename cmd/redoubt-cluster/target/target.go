@@ -210,14 +210,23 @@ func (t *Cluster) IsEmpty(ctx context.Context) bool {
 
 // MayEvict reports whether any node has a limit of memory and evicts keys, or does not tell.
 func (t *Cluster) MayEvict(ctx context.Context) bool {
+	addr, unknown := t.Evicting(ctx)
+	return addr != "" || unknown
+}
+
+// Evicting returns a node that has a limit of memory and evicts keys, or else whether some node
+// does not tell.
+func (t *Cluster) Evicting(ctx context.Context) (addr string, unknown bool) {
 	for _, addr := range t.Nodes() {
 		reply, err := t.access.Call(ctx, addr, "INFO", "memory")
-		if info := reply.String(); err != nil || access.InfoField(info, "maxmemory") != "0" &&
+		if info := reply.String(); err != nil {
+			unknown = true
+		} else if access.InfoField(info, "maxmemory") != "0" &&
 			access.InfoField(info, "maxmemory_policy") != "noeviction" {
-			return true
+			return addr, false
 		}
 	}
-	return false
+	return "", unknown
 }
 
 // dial connects to the first node that answers.
