@@ -46,7 +46,8 @@ use-exit-on-panic watchdog-period
 bf-error-rate bf-expansion-factor bf-initial-size cf-bucket-size cf-expansion-factor cf-initial-size
 cf-max-expansions cf-max-iterations ts-chunk-size-bytes ts-compaction-policy ts-duplicate-policy
 ts-encoding ts-global-password ts-global-user ts-ignore-max-time-diff ts-ignore-max-val-diff
-ts-libmr-protocol ts-num-threads ts-retention-policy vset-force-single-threaded-execution`
+ts-libmr-protocol ts-num-threads ts-retention-policy ts-topology-events
+vset-force-single-threaded-execution`
 
 // modulePrefixes begin the other directives of the modules that come with Redis or Valkey.
 const modulePrefixes = "search- search. bf. json. json- lua. rejson. redisgears_2. vectorset."

@@ -29,13 +29,15 @@ func TestForeignDirectivesAreNamedOnceAndKept(t *testing.T) {
 	t.Parallel()
 	const text = "gopher-enabled no\nGopher-Enabled no\nlist-max-ziplist-entries 512\n" +
 		"off-cpu-tracking yes\nsearch-workers 4\njson.max-path-limit 9\nts-num-threads 3\n" +
+		"ts-topology-events yes\n" +
 		"tls-auth-clients-user OFF\nloadmodule ./modules/redisjson/rejson.so\nrole r +get\n"
 	c, notices, err := parseText(text)
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := [][]string{{"gopher-enabled", "list-max-ziplist-entries", "off-cpu-tracking",
-		"search-workers", "json.max-path-limit", "ts-num-threads", "tls-auth-clients-user"},
+		"search-workers", "json.max-path-limit", "ts-num-threads", "ts-topology-events",
+		"tls-auth-clients-user"},
 		{"loadmodule rejson"}}
 	if !slices.EqualFunc(notices, want, func(n config.Notice, names []string) bool {
 		return slices.Equal(n.Names, names) && strings.HasPrefix(n.Text, "has no effect")
