@@ -119,6 +119,17 @@ func smallSeeds(t testing.TB) [][]byte {
 	} {
 		seeds = append(seeds, []byte(head+body+checksum))
 	}
+	const template = "\xf2\x07\x02\x01a\x01b"
+	for _, file := range []string{ // of other versions
+		"REDIS0005\x09\x01h\x07\x01\x01a\x01\x001\xff",
+		"REDIS0012\x16\x01h\x01\x09\x01b\x012",
+		"REDIS0017" + template + "\x1e\x01h" + pack("7", "1", "2") + "\x20\x01i\x07\x011\x012",
+		"REDIS0017\x1d\x01h\x00" + pack("a", "b") + pack("0", "1", "2"),
+		"REDIS0017\xf1\xf3\x01abcd\x05\x01x\x00" + plainKey,
+		"VALKEY081\xf3\x03job\x02\x01\x02\x05\x06" + plainKey,
+	} {
+		seeds = append(seeds, []byte(file+checksum))
+	}
 	for name, k := range sample() {
 		m := newModel()
 		m.keys[name] = k

@@ -72,3 +72,19 @@ func TestAllProblemsOfAFile(t *testing.T) {
 		}
 	}
 }
+
+// FuzzFile: no ACL file makes ParseFile panic, and a file with problems gives no users.
+func FuzzFile(f *testing.F) {
+	f.Add("# a\r\nuser u on >x ~* alldbs +get +@json -vadd +cluster|syncslots (%R~a +set)\n")
+	f.Add("user u role=r,w\nrole r ~a* +get (&c +publish)\nrole w +hgetal\nrole\nuser u db=1 (")
+	known := commands(f)
+	f.Fuzz(func(t *testing.T, content string) {
+		users, problems := acl.ParseFile(known, "f", []byte(content), false)
+		if problems != "" && users != nil {
+			t.Errorf("%v beside %s", users, problems)
+		}
+		for _, u := range users {
+			_, _ = u.String(), u.ForLevelSecond().Rules()
+		}
+	})
+}

@@ -12,7 +12,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/acl"
 )
 
-func commands(t *testing.T) *acl.Commands {
+func commands(t testing.TB) *acl.Commands {
 	t.Helper()
 	table, err := command.NewTable(command.Specs())
 	if err != nil {
