@@ -25,8 +25,8 @@ const (
 	count = 2700
 )
 
-// Row is adjacent client ports that are free together with their other ports. The UDP socket of
-// the same number, held until Release, keeps other tests from taking them too.
+// Row is adjacent client ports that are free together with their other ports. UDP sockets of the
+// same numbers, held until Release, keep other tests from taking them too.
 type Row struct {
 	Numbers []int
 	claims  []net.PacketConn
@@ -51,19 +51,21 @@ func Claim(n int) (*Row, error) {
 	return nil, errors.New("ports: not enough free ports")
 }
 
-// claim takes one port if nobody has it.
+// claim takes one port if nobody has it. If it fails, the caller releases the row.
 func (r *Row) claim(port int) bool {
-	claim, err := net.ListenPacket("udp", Local(port))
-	if err != nil {
-		return false
+	for _, offset := range []int{0, UpHTTP, Bus} { // the ranges of the last two overlap
+		claim, err := net.ListenPacket("udp", Local(port+offset))
+		if err != nil {
+			return false
+		}
+		r.claims = append(r.claims, claim)
 	}
 	for _, offset := range []int{0, Standalone, Sentinel, UpHTTP, HTTP, Bus} {
 		if !Free(port + offset) {
-			_ = claim.Close()
 			return false
 		}
 	}
-	r.Numbers, r.claims = append(r.Numbers, port), append(r.claims, claim)
+	r.Numbers = append(r.Numbers, port)
 	return true
 }
 

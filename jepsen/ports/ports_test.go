@@ -51,13 +51,15 @@ func TestRowsAreAdjacentAndApart(t *testing.T) {
 		}
 		defer row.Release()
 		for i, port := range row.Numbers {
-			if taken[port] || port != row.Numbers[0]+i {
-				t.Fatalf("port %d of %v", port, row.Numbers)
+			for _, offset := range []int{0, UpHTTP, Bus} {
+				if taken[port+offset] || port != row.Numbers[0]+i {
+					t.Fatalf("port %d of %v", port+offset, row.Numbers)
+				}
+				taken[port+offset] = true
 			}
-			taken[port] = true
 		}
 	}
-	if len(taken) != 120 {
+	if len(taken) != 360 {
 		t.Errorf("%d ports", len(taken))
 	}
 }
