@@ -16,6 +16,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/resp/client"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // programs are the paths of those under test.
@@ -23,12 +24,7 @@ type programs struct{ server, tool string }
 
 func build(t *testing.T) programs {
 	t.Helper()
-	p := programs{tier.Server(t, proc.Build), filepath.Join(t.TempDir(), "redoubt-cluster")}
-	out, err := exec.Command("go", "build", "-o", p.tool, "../../cmd/redoubt-cluster").CombinedOutput()
-	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	return p
+	return programs{tier.Server(t, proc.Build), tier.Tool(t, proc.BuildTool)}
 }
 
 // migration is a source under load, a target of two masters with a replica each, and the tool.
@@ -69,9 +65,12 @@ func (m *migration) startTarget() {
 		m.t.Fatal(err)
 	}
 	m.t.Cleanup(c.Close)
-	if m.target = c; c.FormGroups(2) != nil {
+	m.target = c
+	if err := c.FormGroups(2); err != nil { // it may have had too little patience
+		m.t.Log(err)
 		m.check(c.Settle(patience))
 	}
+	m.check(c.AwaitLevel(int(slotmap.NewestLevel), patience))
 }
 
 func (m *migration) check(err error) {
@@ -250,6 +249,8 @@ func (m *migration) mark() (arrived func() bool) {
 // switchOver does what the tool tells its user: it stops the writers, and presses Ctrl-C.
 func (m *migration) switchOver() {
 	m.t.Helper()
+	// Keys are equal before the tool has finished with a snapshot, and it refuses to end then.
+	m.whileFollowing("the tool applies the stream", m.mark())
 	m.load.stop()
 	began := time.Now()
 	m.signal(syscall.SIGINT)

@@ -67,6 +67,9 @@ func Build(dir string, flags ...string) (string, error) {
 	return build("redoubt-server", dir, flags...)
 }
 
+// BuildTool compiles redoubt-cluster into dir and returns its path.
+func BuildTool(dir string) (string, error) { return build("redoubt-cluster", dir) }
+
 // build compiles one of the module's programs.
 func build(program, dir string, flags ...string) (string, error) {
 	path := filepath.Join(dir, program)
@@ -432,6 +435,20 @@ func (c *Cluster) Settle(limit time.Duration) error {
 		return nil
 	}
 	return fmt.Errorf("not settled after %v: %s", limit, why)
+}
+
+// AwaitLevel waits until every running node has this level. A new cluster serves before its level
+// has risen.
+func (c *Cluster) AwaitLevel(level int, limit time.Duration) error {
+	want := strconv.Itoa(level)
+	for i := range c.nodes {
+		if c.Running(i) && !Until(limit, func() bool {
+			return c.Info(i, "cluster_level", "CLUSTER", "INFO") == want
+		}) {
+			return fmt.Errorf("node %d is not at level %s after %v", i, want, limit)
+		}
+	}
+	return nil
 }
 
 // Unsettled says what Settle is still waiting for, "" if that is nothing.

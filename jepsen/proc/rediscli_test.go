@@ -58,14 +58,10 @@ func serverBinary(t *testing.T) string {
 	return tier.Server(t, Build)
 }
 
-// toolBinary builds redoubt-cluster.
+// toolBinary is the redoubt-cluster under test.
 func toolBinary(t *testing.T) string {
 	t.Helper()
-	program, err := build("redoubt-cluster", t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return program
+	return tier.Tool(t, BuildTool)
 }
 
 // nodes prepares n processes and shows their logs if the test fails.

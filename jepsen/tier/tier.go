@@ -5,7 +5,8 @@
 //	REDOUBT_SCALE   a factor for their numbers of seeds and steps; from 10 on, tests that have a
 //	                long form play it
 //	REDOUBT_LOG     a file for the logs of the nodes that run inside a test's process
-//	REDOUBT_SERVER  a redoubt-server for the tests of real processes, so that they build none
+//	REDOUBT_SERVER  a redoubt-server for the tests of real processes, so that they build none;
+//	                Tool looks for a redoubt-cluster beside it
 //
 // A test does not know its tier: tiers.txt says which tests make test leaves for later, and the
 // program in runner acts on that.
@@ -17,6 +18,7 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"runtime/debug"
 	"strconv"
@@ -127,6 +129,23 @@ func Server(t testing.TB, build func(dir string, flags ...string) (string, error
 	t.Helper()
 	if path := os.Getenv(serverVariable); path != "" {
 		return path
+	}
+	path, err := build(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// Tool returns the redoubt-cluster beside REDOUBT_SERVER, or else what build makes in a directory
+// of the test.
+func Tool(t testing.TB, build func(dir string) (string, error)) string {
+	t.Helper()
+	if server := os.Getenv(serverVariable); server != "" {
+		path := filepath.Join(filepath.Dir(server), "redoubt-cluster")
+		if _, err := os.Stat(path); err == nil {
+			return path
+		}
 	}
 	path, err := build(t.TempDir())
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/redoubtdb/redoubt/jepsen/formats"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 func TestImportDirectories(t *testing.T) {
@@ -197,6 +198,7 @@ func loneNode(t *testing.T, server string) *proc.Cluster {
 	if !proc.Until(time.Minute, func() bool { return c.Call(0, "GET", "k").Nil() }) {
 		t.Fatal("the node does not serve")
 	}
+	check(t, c.AwaitLevel(int(slotmap.NewestLevel), time.Minute))
 	return c
 }
 

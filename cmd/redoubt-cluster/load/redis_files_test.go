@@ -109,6 +109,7 @@ func TestStartBesideRedisData(t *testing.T) {
 	}
 	holds := func(t *testing.T, c *proc.Cluster, digest string) {
 		t.Helper()
+		await(t, "the node serves", func() bool { return c.Call(0, "GET", "none").Nil() })
 		got := c.Call(0, "DEBUG", "DIGEST").Value.String()
 		if got != digest || c.Call(0, "FCALL", "f", "0").Value.Integer() != 7 {
 			t.Errorf("digest %s, want %s, and a function", got, digest)

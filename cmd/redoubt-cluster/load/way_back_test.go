@@ -24,7 +24,7 @@ var realServers = []struct {
 	name  string
 	start starter
 }{
-	{"Redis 7.0", redis.Start}, {"Redis 7.4", redis.Newer("redis-server-7.4.7").Start},
+	{"Redis 7.0", redis.Start}, {"Redis 7.4", redis.Redis7.Start},
 	{"Redis 8", redis.Redis8.Start}, {"Valkey 9", redis.Valkey9.Start},
 }
 

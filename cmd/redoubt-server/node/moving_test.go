@@ -135,8 +135,8 @@ func TestRenamedCommands(t *testing.T) {
 	})
 }
 
+// It is not parallel: a program that another test starts would hold the stale socket for a moment.
 func TestUnixSocket(t *testing.T) {
-	t.Parallel()
 	dir, err := os.MkdirTemp("", "") // t.TempDir may be too long for a socket
 	if err != nil {
 		t.Fatal(err)
