@@ -30,7 +30,7 @@ func (p plain) relayed(allowed bool, words ...string) {
 		for _, r := range p.Pipeline(commands...) {
 			got += show(r) + " "
 		}
-		refused := strings.Contains(got, "NOPERM") || strings.Contains(got, "The user executing")
+		refused := strings.Contains(got, "NOPERM") || strings.Contains(got, "ACL failure in script")
 		if allowed && strings.Contains(got, "-") || !allowed && !refused {
 			p.t.Errorf("%q, allowed: %t, got %s", commands, allowed, got)
 		}
