@@ -65,7 +65,7 @@ func aclCommands() []front {
 		sub("log", -2, command.Admin, "6.0.0", "Shows what was refused",
 			"O(N) for N entries", aclLogCommand),
 		onAllNodes(sub("save", 2, command.Admin, "6.0.0", "Writes the users into the ACL file",
-			all, aclSave)),
+			all, keepingMasterAuth(aclSave))),
 		onAllNodes(setUser),
 		sub("users", 2, command.Admin, "6.0.0", "Lists the names of all users", all, aclUsers),
 		sub("whoami", 2, 0, "6.0.0", "Tells which user this connection is", "O(1)", aclWhoAmI),

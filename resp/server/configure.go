@@ -43,7 +43,7 @@ func configCommands() []front {
 			Name: "resetstat", Arity: 2, Flags: flagsServer, Since: "2.0.0",
 			Summary: "Sets the counters of INFO to zero", Complexity: "O(1)",
 		}}),
-		onAllNodes(front{run: configRewrite, spec: &command.Spec{
+		onAllNodes(front{run: keepingMasterAuth(configRewrite), spec: &command.Spec{
 			Name: "rewrite", Arity: 2, Flags: flagsServer, Since: "2.8.0",
 			Summary:    "Writes the present directives into the config file",
 			Complexity: "O(1)",

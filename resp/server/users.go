@@ -326,8 +326,8 @@ func (s *Server) checkMasterAuth(cfg *config.Config) error {
 	case unmeant && cfg.Network.ProtectedMode:
 		s.accounts.hidesMasterAuth = true
 		s.accounts.beganSingle = len(known.m.Nodes()) < 2 && !known.kept
-		s.log.Warn("masterauth is set and requirepass is not: it is hidden, but any client of this " +
-			"machine can have it after CONFIG REWRITE and a restart. Give the default user a password")
+		s.log.Warn("masterauth is set and requirepass is not: it is hidden, and a single node " +
+			"refuses CLUSTER MEET, CONFIG REWRITE and ACL SAVE. Give the default user a password")
 		return nil
 	case unmeant && isNew:
 		return errors.New("masterauth is set and requirepass is not, so any client could read " +
@@ -339,18 +339,19 @@ func (s *Server) checkMasterAuth(cfg *config.Config) error {
 	return nil
 }
 
-const errMeetOpen = "ERR this node has masterauth and no password for clients, so anybody could " +
-	"make it join a cluster and read the keys. Put requirepass into its configuration and restart " +
-	"it. If clients are to need no password, say so with: user default on nopass ~* &* +@all"
+const errMasterAuthOpen = "ERR this node has masterauth and no password for clients, so anybody " +
+	"could use it to join a cluster. Put requirepass into its configuration and restart it. If " +
+	"clients are to need no password, say so with: user default on nopass ~* &* +@all"
 
-// keepingMasterAuth makes MEET refuse to let a single node join by a masterauth that it hides.
-func keepingMasterAuth(meet runner) runner {
+// keepingMasterAuth makes a single node that hides masterauth refuse a command: one that joins by
+// it, or writes the files by which the next start would show it.
+func keepingMasterAuth(run runner) runner {
 	return func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		if s.accounts.hidesMasterAuth && s.accounts.beganSingle && len(s.topology.Map().Nodes()) < 2 {
-			w.Error(errMeetOpen)
+			w.Error(errMasterAuthOpen)
 			return
 		}
-		meet(s, c, args, w)
+		run(s, c, args, w)
 	}
 }
 

@@ -194,7 +194,8 @@ func TestOnlyMasterAuthInProtectedMode(t *testing.T) {
 		}
 		const meet, refused = "cluster meet 127.0.0.2 6379", "no password for clients"
 		c.hears(meet, refused, "config set requirepass mine", "OK", meet, refused,
-			"acl setuser me on", "OK", "cluster reset", "OK", meet, refused)
+			"acl setuser me on", "OK", "cluster reset", "OK", meet, refused,
+			"config rewrite", refused, "acl save", refused)
 	})
 }
 
