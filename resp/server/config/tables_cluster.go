@@ -3,7 +3,7 @@ package config
 func storageDirectives() []directive {
 	const (
 		first = "bears only on Redis' files, which a new node loads"
-		save = "sets points at which a snapshot is taken, besides those by the log's length " +
+		save  = "sets points at which a snapshot is taken, besides those by the log's length " +
 			"(raft-snapshot-entries); no acknowledged write depends on them"
 		fsync = "is the sync policy of the Raft log, from the next start on: when a node loses " +
 			"power, everysec may lose the acknowledged writes of the last second, and no " +
