@@ -253,10 +253,11 @@ func fuzzSeeds(table *command.Table) []Op {
 func fuzzFixed(t *testing.T, h Header, entry, body []byte) {
 	tick, tickErr := decodeTick(body)
 	digest, digestErr := decodeDigest(body)
-	if (tickErr == nil) != (len(body) == 8) || (digestErr == nil) != (len(body) == 8) {
+	if (tickErr == nil) != (len(body) == 8 || len(body) == 16) || (digestErr == nil) != (len(body) == 8) {
 		t.Fatalf("%d bytes: %v, %v", len(body), tickErr, digestErr)
 	}
 	switch {
+	case len(body) == 16 && tick.Pause == (Pause{}): // no leader writes that
 	case h.Kind == KindTick && tickErr == nil && !bytes.Equal(entry, EncodeTick(h, tick)):
 		t.Fatal("the tick changed")
 	case h.Kind == KindDigest && digestErr == nil && !bytes.Equal(entry, EncodeDigest(h, digest)):

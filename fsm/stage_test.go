@@ -523,9 +523,9 @@ func TestIdleTimesMove(t *testing.T) {
 			r.m, r.index, r.now = mv.to, mv.index, mv.now+200
 			r.expect(r.run("XPENDING s g - + 2"), fmt.Sprintf(
 				"*2 *4 $3 1-0 $1 a :%d :1 *4 $3 2-0 $1 b :%d :1 ", c.first, c.second))
-			const consumer = "*6 $4 name $1 %s $7 pending :1 $4 idle :%d "
+			const consumer = "*8 $4 name $1 %s $7 pending :1 $4 idle :%d $8 inactive :%d "
 			r.expect(r.run("XINFO CONSUMERS s g"),
-				fmt.Sprintf("*2 "+consumer+consumer, "a", c.first, "b", c.second))
+				fmt.Sprintf("*2 "+consumer+consumer, "a", c.first, c.first, "b", c.second, c.second))
 		})
 	}
 }

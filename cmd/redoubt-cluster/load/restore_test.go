@@ -118,7 +118,7 @@ func TestRestore(t *testing.T) {
 	run("a bad backup", func(t *testing.T) { badBackups(t, lone, dir) })
 	run("a user who lacks rights", func(t *testing.T) {
 		for rules, want := range map[string]string{
-			"~{b}* +@all": "one of the keys", "~* +@all -dump": "'dump'",
+			"~{b}* +@all": "to access a key", "~* +@all -dump": "'dump'",
 			"~* +@all -acl|setuser": "'acl|setuser'", "~* +@all -function": "'function|restore'",
 			"~* +@all -@admin": "--no-users", "~* +@all -multi": "'multi'",
 		} {

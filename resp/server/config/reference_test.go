@@ -109,7 +109,8 @@ func describe(list []directive) string {
 		if d.name == "replicaof" { // it is in the tables only to be refused
 			continue
 		}
-		if strings.HasPrefix(d.note, "has no effect") || d.note == noteLater {
+		rest, noEffect := strings.CutPrefix(d.note, "has no effect")
+		if noEffect && !strings.HasPrefix(rest, " but ") || d.note == noteLater {
 			if last := len(idle) - 1; len(idle[last])+len(name) < 99 {
 				idle[last] += " " + name + ","
 			} else {

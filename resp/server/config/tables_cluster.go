@@ -2,7 +2,7 @@ package config
 
 func storageDirectives() []directive {
 	const (
-		first = "bears only on Redis' files, which a new node loads"
+		first = "has no effect but on Redis' files, which a new node loads"
 		save  = "sets points at which a snapshot is taken, besides those by the log's length " +
 			"(raft-snapshot-entries); no acknowledged write depends on them"
 		fsync = "is the sync policy of the Raft log, from the next start on: when a node loses " +
