@@ -16,7 +16,7 @@ import (
 
 const (
 	errNoPause    = "NOPAUSE there is no such pause: it has lapsed or ended, so keys may have expired"
-	errPauseLags  = "TRYAGAIN not all masters have paused expiry yet"
+	errPauseLags  = "ERR not all masters have paused expiry yet: send the command again"
 	errPauseLevel = "ERR a pause of expiry needs a cluster with slots whose nodes are all upgraded"
 
 	// pauseTimeout is how long a command waits for the masters, pausePoll how often it asks them.

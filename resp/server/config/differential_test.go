@@ -304,5 +304,5 @@ func endsLike(printed, want string) bool {
 		base := name[strings.LastIndex(name, "/")+1:]
 		return strings.HasSuffix(printed, base)
 	}
-	return strings.HasSuffix(printed, want)
+	return strings.HasSuffix(printed, strings.Replace(want, config.RedisVersion, redis.Version, 1))
 }
