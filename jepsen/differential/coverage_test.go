@@ -41,13 +41,19 @@ func compareRest(t *testing.T, s *servers) {
 			"ACL GENPASS 0", "LATENCY RESET", "LATENCY HISTORY nosuch", "LATENCY GRAPH nosuch",
 			"LATENCY HISTOGRAM nosuch", "MODULE LIST", "PFSELFTEST", "REPLCONF", "REPLCONF nosuch 1",
 			"REPLCONF capa", "REPLCONF CAPA eof rdb-only 1",
+			"CLIENT NO-TOUCH ON", "CLIENT NO-TOUCH OFF", "CLIENT SETINFO LIB-NAME x",
+			"DEL h", "HSET h a 1 b 2", "HEXPIRE h 1000 FIELDS 2 a c", "HPEXPIRE h 9000000 GT FIELDS 1 a",
+			"HEXPIREAT h 4000000000 FIELDS 1 a", "HPEXPIREAT h 4000000000000 NX FIELDS 2 a b",
+			"HEXPIRETIME h FIELDS 2 a c", "HPEXPIRETIME h FIELDS 1 b", "HPERSIST h FIELDS 3 a b c",
+			"HTTL h FIELDS 2 a c", "HPTTL h FIELDS 2 b c", "DEL h",
 		} {
 			c.say(t, step(strings.Fields(line)...))
 		}
 		// The words and numbers are each server's own: only the type is compared.
 		for _, line := range []string{
 			"ACL GENPASS", "ACL HELP", "FUNCTION HELP", "MODULE HELP", "PUBSUB HELP", "XGROUP HELP",
-			"XINFO HELP", "LATENCY DOCTOR", "LOLWUT", "MEMORY STATS",
+			"XINFO HELP", "LATENCY DOCTOR", "LOLWUT", "MEMORY STATS", "CLUSTER MYSHARDID",
+			"WAITAOF 0 0 1",
 		} {
 			c.ask(t, strings.Fields(line)...)
 		}

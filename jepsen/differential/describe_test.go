@@ -63,6 +63,7 @@ func ownDirectives() map[string]string {
 		"availability-zone":        "of Valkey 8.1",
 		"primaryauth":              "Valkey's, as the next ones",
 		"primaryuser":              "-",
+		"unixsocketgroup":          "-",
 		"cluster-databases":        "Valkey's",
 
 		"cluster-slot-stats-enabled": "of Valkey 8.0",

@@ -60,6 +60,10 @@ func (c *client) turn(t *testing.T, all gen.Family) {
 			if c.servers.standalone && s.Args[0] == "WAIT" { // only ours has a replica to count
 				s = step("PING")
 			}
+			// In a transaction, Redis 7.4's SCAN … TYPE misses the keys of other slots.
+			if s.Args[0] == "SCAN" && strings.Contains(strings.ToUpper(fmt.Sprint(s.Args)), " TYPE") {
+				s = step("DBSIZE")
+			}
 			pipeline = append(pipeline, s)
 		}
 		c.say(t, pipeline...)

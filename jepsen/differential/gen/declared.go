@@ -36,6 +36,19 @@ func Declared(args []string, want, got reply.Value) bool {
 	return false
 }
 
+// withoutLeastCount raises the least integer in LREM and LPOS by one. Redis 7.4 refuses it, and
+// Redoubt takes it, as Redis 7.0 does.
+func withoutLeastCount(s Step) Step {
+	if len(s.Args) > 0 && (s.Args[0] == "LREM" || s.Args[0] == "LPOS") {
+		for i, arg := range s.Args {
+			if arg == "-9223372036854775808" {
+				s.Args[i] = "-9223372036854775807"
+			}
+		}
+	}
+	return s
+}
+
 // withShortScores returns the reply of a command of sorted sets with the fewest digits for each
 // long number. Redis has 17 in ZSCAN of a large set, and elsewhere now and then one too many.
 func withShortScores(args []string, v reply.Value) reply.Value {

@@ -84,7 +84,7 @@ func (f *Family) Next(g *Gen) Step {
 	n := g.IntN(total)
 	for _, m := range f.makes {
 		if n -= m.weight; n < 0 {
-			return m.make(g)
+			return withoutLeastCount(m.make(g))
 		}
 	}
 	panic("unreachable: weights add up to total")
