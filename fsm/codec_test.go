@@ -253,7 +253,8 @@ func fuzzSeeds(table *command.Table) []Op {
 func fuzzFixed(t *testing.T, h Header, entry, body []byte) {
 	tick, tickErr := decodeTick(body)
 	digest, digestErr := decodeDigest(body)
-	if (tickErr == nil) != (len(body) == 8 || len(body) == 16) || (digestErr == nil) != (len(body) == 8) {
+	if (tickErr == nil) != (len(body) == 8 || len(body) == 16) ||
+		(digestErr == nil) != (len(body) == 8) {
 		t.Fatalf("%d bytes: %v, %v", len(body), tickErr, digestErr)
 	}
 	switch {
