@@ -87,7 +87,9 @@ func TestCompressedValueIsSentInParts(t *testing.T) {
 		t.Fatal(err)
 	}
 	stats := must(t, connect(t, to.Addr), "INFO", "commandstats").String()
-	for _, want := range []string{"restore:calls=2,", "rpush:calls=1,", "xadd:calls=1,"} {
+	for _, want := range []string{
+		"_set:calls=1,", "restore:calls=1,", "rpush:calls=1,", "xadd:calls=1,",
+	} {
 		if !strings.Contains(stats, want) {
 			t.Errorf("no %q in\n%s", want, stats)
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -104,6 +105,7 @@ type loader struct {
 	pipelines *Pipelines
 	large     chan largeValue
 	spool     spool
+	strings   rdb.Strings
 }
 
 // largeValue is a value for the workers of large ones. Payload is set only if one RESTORE is to
@@ -162,6 +164,13 @@ func (l *loader) Value(v rdb.Value) error {
 		return fmt.Errorf("key %q is a %s", v.Name, lacking)
 	}
 	expanded := v.Expanded + v.Elements*elementBytes
+	if v.Payload != nil && isShortString(&v) && expanded <= int64(l.Limits.Value) {
+		text, err := l.strings.Text(&v)
+		if err != nil {
+			return err
+		}
+		return l.pipelines.Add(l.set(&v, text))
+	}
 	if v.Payload != nil && max(v.Size, expanded) <= int64(l.Limits.Value) {
 		return l.pipelines.Add(l.restore(v))
 	}
@@ -186,9 +195,34 @@ func (l *loader) Value(v rdb.Value) error {
 	}
 }
 
+const (
+	shortStringBytes = 1 << 10
+	optionBytes      = 128 // room for all of a request but its key and value
+)
+
+// isShortString reports whether SET can make a key. It takes a server far less time than RESTORE.
+func isShortString(v *rdb.Value) bool {
+	return v.Kind == rdb.String && v.Expanded <= shortStringBytes && v.ExpireMs >= 0 &&
+		v.Idle < 0 && v.Frequency < 0
+}
+
+// set returns the SET request for a short string.
+func (l *loader) set(v *rdb.Value, text []byte) *Request {
+	b := append(make([]byte, 0, optionBytes+len(v.Name)+len(text)), "*3\r\n"...)
+	b = appendWord(appendWord(appendWord(b, "SET"), v.Name), text)
+	if l.Existing != Replace {
+		b = appendWord(b, "NX")
+		b[1]++ // the number of words
+	}
+	if v.ExpireMs != 0 {
+		b = appendNumber(appendWord(b, "PXAT"), v.ExpireMs)
+		b[1] += 2
+	}
+	return &Request{DB: v.DB, Slot: slotmap.KeySlot(v.Name), Key: string(v.Name), Text: b}
+}
+
 // restore returns the RESTORE request for a key.
 func (l *loader) restore(v rdb.Value) *Request {
-	const roomForOptions = 128
 	words := 5
 	if l.Existing == Replace {
 		words++
@@ -201,7 +235,7 @@ func (l *loader) restore(v rdb.Value) *Request {
 		usage, amount, words = "FREQ", int64(v.Frequency), words+2
 	}
 	// This runs for each key, so it allocates once, and without NewRequest's boxes.
-	b := make([]byte, 0, roomForOptions+len(v.Name)+len(v.Payload))
+	b := make([]byte, 0, optionBytes+len(v.Name)+len(v.Payload))
 	b = append(b, '*', '0'+byte(words), '\r', '\n')
 	b = appendNumber(appendWord(appendWord(b, "RESTORE"), v.Name), v.ExpireMs)
 	b = appendWord(appendWord(b, v.Payload), "ABSTTL")
@@ -224,9 +258,12 @@ func appendNumber(b []byte, n int64) []byte {
 	return appendWord(b, strconv.AppendInt(digits[:0], n, 10))
 }
 
-// restored handles the answer to RESTORE. BUSYKEY counts as success if an earlier attempt of the
-// same request may have created the key.
+// restored handles the answer to RESTORE or SET. BUSYKEY counts as success if an earlier attempt of
+// the same request may have created the key.
 func (l *loader) restored(r *Request, answer resp.Value) error {
+	if answer.IsNull() { // to SET with NX
+		answer = resp.ErrorValue(errors.New("BUSYKEY Target key name already exists."))
+	}
 	switch {
 	case isBusy(answer) && l.Existing == Keep:
 		l.Counts.Kept.Add(1)

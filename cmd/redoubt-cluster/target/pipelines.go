@@ -9,7 +9,7 @@ import (
 const (
 	pipelineWorkers  = 12
 	pipelineBytes    = 256 << 10
-	pipelineRequests = 256
+	pipelineRequests = 1024
 )
 
 // Pipelines gathers the requests of one goroutine, and has several workers send them, in any order.

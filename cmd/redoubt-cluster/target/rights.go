@@ -14,7 +14,7 @@ import (
 
 // keyCommands has an example of each command with keys that a restore may send. KEY is the key.
 var keyCommands = []string{
-	"EXISTS KEY", "RESTORE KEY 0 v", "PEXPIRETIME KEY", "DUMP KEY",
+	"EXISTS KEY", "RESTORE KEY 0 v", "SET KEY v", "PEXPIRETIME KEY", "DUMP KEY",
 	// for large values
 	"DEL KEY", "APPEND KEY v", "RPUSH KEY v", "SADD KEY v", "HSET KEY f v", "ZADD KEY 0 v",
 	"XADD KEY 1 f v", "XSETID KEY 1", "XGROUP CREATE KEY g 1", "XGROUP CREATECONSUMER KEY g c",

@@ -3,9 +3,9 @@
 // failovers (send.go) with several workers (pipelines.go), and loads the keys of an RDB stream
 // (load.go).
 //
-// A key is sent with RESTORE, whose argument is the value as it is encoded in the file. Values that
-// are too large for one command are built from parts under another name, and then renamed
-// (large.go). So a key is there whole, or not at all, whatever ends the load.
+// A short string is sent with SET, another key with RESTORE, whose argument is the value as it is
+// encoded in the file. Values that are too large for one command are built from parts under another
+// name, and then renamed (large.go). So a key is there whole or not at all, whatever ends the load.
 package target
 
 import (
