@@ -13,11 +13,11 @@ import (
 // MONITOR and statistics know only real names, and a new one stays a secret of the configuration.
 
 // Why Rename fails, in Redis' words.
-//
-//lint:ignore ST1005 operators know these texts
 var (
+	//lint:ignore ST1005 operators know this text
 	ErrNoSuchCommand = errors.New("No such command in rename-command")
-	ErrNameTaken     = errors.New("Target command name already exists")
+	//lint:ignore ST1005 operators know this text
+	ErrNameTaken = errors.New("Target command name already exists")
 )
 
 // Rename gives the command that is offered as from the name to, or none if that is empty. It may

@@ -41,7 +41,6 @@ func TestEvalSHA(t *testing.T) {
 
 // busyEngine takes a while to compile.
 type busyEngine struct {
-	fakeEngine
 	mu                  sync.Mutex // guards what follows
 	running, most, done int
 }

@@ -262,7 +262,7 @@ func appendNumber(b []byte, n int64) []byte {
 // the same request may have created the key.
 func (l *loader) restored(r *Request, answer resp.Value) error {
 	if answer.IsNull() { // to SET with NX
-		answer = resp.ErrorValue(errors.New("BUSYKEY Target key name already exists."))
+		answer = resp.ErrorValue(errors.New("BUSYKEY Target key name already exists"))
 	}
 	switch {
 	case isBusy(answer) && l.Existing == Keep:
