@@ -16,7 +16,7 @@ var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential
 	"fsm/keyspace/dense", "persistence/collector", "persistence/layout", "shardgroup/bus/memnet",
 	"fsm/command/cfloat", "fsm/command/geohash", "fsm/command/hll", "jepsen/stall",
 	"resp/server/bind", "jepsen/tier", "shardgroup/timing", "jepsen/deploy",
-	"jepsen/scenarios/backup", "jepsen/ports", "jepsen/live", anywhere,
+	"jepsen/scenarios/backup", "jepsen/ports", "jepsen/live", "jepsen/model", anywhere,
 	"jepsen/scenarios/data", "jepsen/scenarios/failover", "jepsen/scenarios/membership",
 	"jepsen/scenarios/network", "jepsen/scenarios/recovery", "jepsen/scenarios/security",
 	"jepsen/scenarios/slots", "jepsen/scenarios/standalone", "jepsen/scenarios/storage"}
