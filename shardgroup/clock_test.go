@@ -2,6 +2,7 @@ package shardgroup
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
@@ -83,6 +84,7 @@ func TestPeekGoesByTheMedian(t *testing.T) {
 		}
 		l, ttl, w := g.leader(), g.op("TTL k"), new(resp.Writer)
 		g.until("the voters have answered", func() bool { return l.clock.median.Load() != 0 })
+		synctest.Wait() // Peek may decline between the reply to SET and the end of its entry
 		_, ok := l.Peek(&ttl, w, time.Now().UnixMilli()+dayMS/48)
 		if got := string(w.Bytes()); !ok || got != ":3600\r\n" {
 			t.Errorf("half an hour ahead, an hour's key has %q (%v)", got, ok)
