@@ -132,6 +132,15 @@ func (m *Machine) applyCommands(body []byte, batch []*Request) error {
 	if err := m.readRoom(); err != nil {
 		return err
 	}
+	if it.isRecord() {
+		var r *Request
+		if len(batch) > 0 {
+			r, batch = batch[0], batch[1:]
+		}
+		if err := m.applyRecord(r); err != nil {
+			return err
+		}
+	}
 	if len(batch) == 0 {
 		for it.more() && !it.victims() {
 			var err error
@@ -347,7 +356,7 @@ func (m *Machine) applyTick(body []byte) error {
 	left := keyspace.ExpiryBudget{Deletions: TickMaxKeys, NameBytes: tickNameBytes}
 	for !left.Spent() {
 		d, key, ok := m.keys.Due(m.expiryNow())
-		if !ok {
+		if !ok || m.Intent().Has(d.Slot()) { // expired keys are hidden, so deleting them can wait
 			break
 		}
 		s := m.keys.Slot(d.Slot())

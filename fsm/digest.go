@@ -51,6 +51,9 @@ func (d *digest) state(s *frozenState) {
 	if waiters := s.waiters.encode(); waiters != nil {
 		d.sum = hash64(d.sum, waiters)
 	}
+	if cross := s.cross.encode(); cross != nil {
+		d.sum = hash64(d.sum, cross)
+	}
 }
 
 // stages adds the digest of the stages, if there are any.

@@ -11,7 +11,7 @@
 // gate.go who may run a command, view.go how reads are answered. Each of the others tells a story
 // of its own: clients that wait (waiters.go, serve.go), eviction (evict.go), panics (panic.go),
 // snapshots (snapshot.go, load.go), slots that move with their keys (export.go, stage.go),
-// forwarded requests (tickets.go, receipts.go).
+// forwarded requests (tickets.go, receipts.go), batches across groups (part.go, intent.go).
 //
 // Invariants:
 //

@@ -18,7 +18,7 @@ import (
 //	placeholder:  3      a frontend's command inside a transaction
 //	effects:      4, index of the entry they build on, number, then each: slot+1, arguments;
 //	              16386 and a database before slot+1 where it is not that of the write before, or 0;
-//	              or 16387 alone, where waiters are served
+//	              or 16387 alone, where waiters are served; or 16388 and the loans of the next write
 //	withdrawal:   5, number and proposer of a waiter, ending(1 byte)
 //	victims:      6, number, then each: slot, database, length, key, revision; always the last item
 //	room:         7, bytes; always the first item
@@ -27,6 +27,7 @@ import (
 //	              receipt (Receipt.AppendTo) and effects in place of the ops
 //	read:         9, command or transaction
 //	tunnel's end: 10, tunnel(8 bytes); it withdraws the tunnel's waiters
+//	records:      11 to 14, see records.go; at most one, and only room stands before it
 //	arguments:    number, then each: length, bytes
 //	watches:      number, then each: length, key, flags(1 byte), database if flagged, revision,
 //	              digest if flagged
@@ -43,6 +44,10 @@ const (
 	itemTicket      = 8
 	itemRead        = 9
 	itemTunnelEnd   = 10
+	itemIntent      = 11
+	itemDecision    = 12
+	itemSettlement  = 13
+	itemBarrier     = 14
 
 	flagAsking     = 1 // older builds write it after ASKING; it has no effect
 	flagWatchGates = 2 // of a transaction
@@ -56,6 +61,7 @@ const (
 
 	effectsDatabase = slotmap.SlotCount + 2
 	effectsServe    = slotmap.SlotCount + 3
+	effectsLoans    = slotmap.SlotCount + 4
 
 	gateIfEmpty = 1 // flags of a gate's change
 	gateDrop    = 2
@@ -81,6 +87,10 @@ func (e *Encoder) Begin(h Header) { e.buf = appendHeader(e.buf[:0], h) }
 
 // AddRequest appends the writes of a request, or what it did when it was evaluated.
 func (e *Encoder) AddRequest(r *Request) {
+	if r.Record != nil {
+		e.buf = long.Append(e.buf, r.Record.item)
+		return
+	}
 	if r.Ticket.Tunnel != 0 {
 		e.addTicketed(r)
 		return

@@ -76,10 +76,17 @@ func (e *Evaluation) runs(command [][]byte) {
 
 // beginScripts tells Options.Scripts that scripts begin; ended tells it that they have ended.
 func (m *Machine) beginScripts(writes bool) (e *Evaluation, ended func()) {
+	return m.begin(writes, m.scripts)
+}
+
+// begin lists an evaluation, so that others do not block on its locks. tell may be nil.
+func (m *Machine) begin(
+	writes bool, tell func(*Evaluation) func(),
+) (e *Evaluation, ended func()) {
 	e = &Evaluation{writes: writes, done: make(chan struct{}), busy: make(chan struct{})}
 	told := func() {}
-	if m.scripts != nil {
-		told = m.scripts(e)
+	if tell != nil {
+		told = tell(e)
 	}
 	m.running.add(e)
 	return e, func() {
@@ -176,6 +183,8 @@ type effects struct {
 	refusals []Refusal // with offsets in replies
 	lookups  lookups   // counted only on reply, since the request may be evaluated again
 
+	obstacle ViewResult // that the op after those which ran has met
+
 	messages []Message
 	spoken   int // bytes of messages
 }
@@ -189,6 +198,16 @@ type Refusal struct {
 // Refusals returns the refused ops of a request that was evaluated and answered. Refuse cannot note
 // them: the request may be abandoned, or evaluated again.
 func (r *Request) Refusals() []Refusal { return r.refusals }
+
+// Obstacle returns what has stopped an evaluated request. With Pending nothing of it has run, and
+// it must be left out of the entry, reset by Requeue, and wait for the settlement. With Crosses the
+// next op of a ticketed request has a script that needs another group. Otherwise it is Served.
+func (r *Request) Obstacle() ViewResult {
+	if r.effects == nil {
+		return Served
+	}
+	return r.effects.obstacle
+}
 
 // Evaluates reports whether the request contains a script, and so has to be evaluated. That
 // includes read-only scripts: a script could not be stopped while an entry is being applied.
@@ -219,25 +238,9 @@ func (r *Request) Requeue() {
 func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) bool) (n int) {
 	e, ended := m.beginScripts(true)
 	defer ended()
-	m.applying.Lock()
-	defer m.applying.Unlock()
+	defer m.beginEvaluation(h, e)()
 	r := &m.run
-	listener := r.ctx.OnEvent
-	r.ctx.OnEvent, r.ctx.Stopped, r.evaluation = nil, &e.stop, e
-	r.ctx.Databases, r.ctx.Full = m.limit, m.Full()
-	defer func() {
-		r.ctx.OnEvent, r.ctx.Stopped, r.ctx.Databases = listener, nil, nil
-		r.ctx.Full = false
-		r.recording, r.evaluation = nil, nil
-	}()
-	now := max(h.Now, m.Now())
-	r.begin(now, now, h)
-	r.beginUndo()
 	r.timeOut()
-	m.keys.CountMade(true)
-	defer m.keys.CountMade(false)
-	r.kept = 0
-	r.room, _ = m.Room()
 	for size := 0; n < len(requests) && (n == 0 || r.takesMore() && room(size)); n++ {
 		if !e.resume() {
 			break
@@ -252,9 +255,31 @@ func (m *Machine) Evaluate(h Header, requests []*Request, room func(bytes int) b
 			size += out.replies.Len()
 		}
 	}
-	r.undoAll()
-	r.unlockSlots()
 	return n
+}
+
+// beginEvaluation locks the machine, and lets its runner work under undo. end takes it all back.
+func (m *Machine) beginEvaluation(h Header, e *Evaluation) (end func()) {
+	m.applying.Lock()
+	r := &m.run
+	listener := r.ctx.OnEvent
+	r.ctx.OnEvent, r.ctx.Stopped, r.evaluation = nil, &e.stop, e
+	r.ctx.Databases, r.ctx.Full = m.limit, m.Full()
+	now := max(h.Now, m.Now())
+	r.begin(now, now, h)
+	r.beginUndo()
+	m.keys.CountMade(true)
+	r.kept = 0
+	r.room, _ = m.Room()
+	return func() {
+		r.undoAll()
+		r.unlockSlots()
+		m.keys.CountMade(false)
+		r.ctx.OnEvent, r.ctx.Stopped, r.ctx.Databases = listener, nil, nil
+		r.ctx.Full = false
+		r.recording, r.evaluation = nil, nil
+		m.applying.Unlock()
+	}
 }
 
 // takesMore reports whether the evaluation is far enough from its bounds for another request.
@@ -278,7 +303,7 @@ func (m *Machine) evaluate(request *Request) *effects {
 			continue
 		}
 		if !m.evaluateOp(request, op, out.replies) {
-			out.ran = i
+			out.ran, out.obstacle = i, r.obstacle
 			break
 		}
 		if looked := r.ctx.Looked; r.serveWaiters() {
@@ -289,18 +314,20 @@ func (m *Machine) evaluate(request *Request) *effects {
 	if len(out.writes) > maxEffectsBytes {
 		out.problem = errEffects
 	}
-	if out.problem != "" {
+	if out.obstacle == Pending {
+		r.undoTo(mark)
+	} else if out.problem != "" {
 		r.undoTo(mark)
 		out.replies.Reset()
-		out.refusals, out.ran = nil, len(request.Ops)
+		out.refusals, out.ran, out.obstacle = nil, len(request.Ops), Served
 		request.fail(out.replies, out.problem)
 	}
 	out.lookups, r.lookups = r.lookups, lookups{}
 	return out
 }
 
-// evaluateOp runs an op, and reports whether the request goes on: one with a ticket does not after
-// a refusal.
+// evaluateOp runs an op, and reports whether the request goes on: none does at a pending slot, and
+// one with a ticket does not after a refusal.
 func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) bool {
 	r := &m.run
 	if r.room < 0 {
@@ -317,9 +344,8 @@ func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) bool {
 	}
 	r.lockSlotsOf(op)
 	switch {
-	case r.admit(op):
-		r.tryOp(op, w)
-	case request.Ticket.Tunnel != 0:
+	case r.admit(op) && r.tryWhole(op, w):
+	case request.Ticket.Tunnel != 0 || r.obstacle == Pending:
 		return false
 	default:
 		from := w.Len()
@@ -327,6 +353,16 @@ func (m *Machine) evaluateOp(request *Request, op *Op, w *resp.Writer) bool {
 		r.recording.refusals = append(r.recording.refusals, Refusal{op, from, w.Len()})
 	}
 	return true
+}
+
+// tryWhole is tryOp that undoes the op, and reports false, if a script of it meets an obstacle.
+func (r *runner) tryWhole(op *Op, w *resp.Writer) bool {
+	before, length := r.undoPoint(), w.Len()
+	if r.tryOp(op, w); r.obstacle != Served {
+		r.undoTo(before)
+		w.Truncate(length)
+	}
+	return r.obstacle == Served
 }
 
 // undoPoint is a moment of an evaluation to which undoTo can go back.
@@ -456,9 +492,12 @@ func (it *items) eachWrite(fn func(i int, write *Op)) {
 func (it *items) readWrites(fn func(i int, write *Op)) {
 	in := uint32(0)
 	for i := range it.count() {
-		if slot := it.number(); slot == effectsServe {
+		switch slot := it.number(); slot {
+		case effectsServe:
 			it.write = Op{serves: true}
-		} else {
+		case effectsLoans:
+			it.write = Op{cross: &crossOp{loans: it.loans()}}
+		default:
 			if slot == effectsDatabase {
 				in, slot = it.database(), it.number()
 			}
@@ -524,19 +563,32 @@ func (r *Request) fail(w *resp.Writer, text string) {
 	}
 }
 
-// runEffects runs the writes of an evaluated request again.
-func (r *runner) runEffects() {
+// runEffects runs the writes of an evaluated request again, or settles a part.
+func (r *runner) runEffects(op *Op) {
+	if op.cross != nil {
+		r.settle(op.cross)
+	} else {
+		r.runWrites()
+	}
+}
+
+// runWrites runs items.writes.
+func (r *runner) runWrites() {
 	misses := r.evaluatedMisses
+	var borrowing *crossOp
 	r.m.items.eachWrite(func(i int, q *Op) {
 		misses = r.m.tellMisses(misses, i)
-		if q.serves {
+		switch {
+		case q.serves:
 			r.serveWaiters()
-			return
+		case q.cross != nil:
+			borrowing = q.cross
+		default:
+			r.reseed()
+			r.lockSlotsOf(q)
+			r.slot, q.cross, borrowing = q.Slot, borrowing, nil
+			r.runBorrowing(q, r.m.muted)
 		}
-		r.reseed()
-		r.lockSlotsOf(q)
-		r.slot = q.Slot
-		r.runCommand(q, r.m.muted)
 	})
 	r.m.tellMisses(misses, math.MaxInt)
 }

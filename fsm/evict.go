@@ -22,9 +22,9 @@ import (
 //  3. Every member deletes those keys when it applies the entry (applyVictims). It skips keys that
 //     have changed since they were chosen, perhaps in the same entry. So a write that was just
 //     acknowledged survives, and so does a key that has just lost its TTL under a volatile policy.
-//     It also skips the keys of released slots. A key that every entry writes to would grow without
-//     end, so the leader puts an entry that only evicts in between when the limit is far exceeded.
-//     Clients do wait for that one, and it may take a key that was just written.
+//     It also skips the keys of released and pending slots. A key that every entry writes to would
+//     grow without end, so the leader puts an entry that only evicts in between when the limit is
+//     far exceeded. Clients do wait for that one, and it may take a key that was just written.
 //  4. If nothing can be evicted (Full), commands that need memory are refused before they enter the
 //     log. The frontend refuses those of clients, Evaluate those of scripts.
 //  5. A short command can create a large value (SETRANGE, BITOP, COPY), and thousands fit into one
@@ -231,7 +231,7 @@ func (m *Machine) ChooseVictims(
 		m.memory.pool, m.memory.pooledBy = nil, r
 	}
 	offer := func(d *keyspace.Dict, pos int) {
-		if m.serves(d.Slot()) {
+		if m.mayChange(d.Slot()) {
 			c.offer(d, pos)
 		}
 	}
@@ -439,7 +439,7 @@ func (m *Machine) applyVictims() error {
 }
 
 func (m *Machine) evict(slot uint16, database uint32, key []byte, rev uint64) {
-	if !m.serves(slot) {
+	if !m.mayChange(slot) {
 		return
 	}
 	s := m.keys.Slot(slot)

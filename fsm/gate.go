@@ -44,7 +44,7 @@ func (m *Machine) applyGates(body []byte) error {
 	if err != nil {
 		return err
 	}
-	m.changeGates(changes)
+	m.changeGates(changes, m.Intent())
 	return nil
 }
 
@@ -53,11 +53,12 @@ func (m *Machine) applyGates(body []byte) error {
 func (m *Machine) ChangeGates(changes []GateChange) {
 	m.applying.Lock()
 	defer m.applying.Unlock()
-	m.changeGates(changes)
+	m.changeGates(changes, nil)
 }
 
-func (m *Machine) changeGates(changes []GateChange) {
-	empty, left := m.emptyWhereAsked(changes), dropMaxKeys
+// changeGates leaves the slots of an intent as they are. The leader repeats their changes.
+func (m *Machine) changeGates(changes []GateChange, pending *Intent) {
+	empty, left := m.emptyWhereAsked(changes, pending), dropMaxKeys
 	for i := range changes {
 		switch c := &changes[i]; {
 		case c.Drop:
@@ -65,10 +66,11 @@ func (m *Machine) changeGates(changes []GateChange) {
 		case !c.IfEmpty || empty:
 			shut := false
 			for slot := int(c.From); slot <= int(c.To); slot++ {
-				shut = m.changeGate(uint16(slot), c) || shut
+				shut = !pending.Has(uint16(slot)) && m.changeGate(uint16(slot), c) || shut
 			}
 			if shut {
 				m.replaced(c.From, c.To)
+				m.cross.alarms.Load().ringAll()
 			}
 		}
 	}
@@ -84,11 +86,12 @@ func (m *Machine) changeGates(changes []GateChange) {
 }
 
 // emptyWhereAsked reports whether the slots of all changes with IfEmpty are empty.
-func (m *Machine) emptyWhereAsked(changes []GateChange) bool {
+func (m *Machine) emptyWhereAsked(changes []GateChange, pending *Intent) bool {
 	for i := range changes {
 		c := &changes[i]
 		for slot := int(c.From); slot <= int(c.To) && c.IfEmpty; slot++ {
-			if m.keys.Slot(uint16(slot)).Len() > 0 { // no lock needed: only the applier adds keys
+			// No lock is needed: only the applier adds keys.
+			if m.keys.Slot(uint16(slot)).Len() > 0 || pending.Has(uint16(slot)) {
 				return false
 			}
 		}

@@ -88,16 +88,25 @@ func DecodeHeader(entry []byte) (Header, error) {
 	return h, err
 }
 
-// MovesSlots reports whether an entry is a step of a hand-over: it changes gates or completes a
-// stage. The other group and the map act on such an entry, so no member may lose it: the log is
+// NeedsSync reports whether an entry changes gates, completes a stage, or has an intent, a decision
+// or a barrier. Other groups and the map act on such an entry, so no member may lose it: the log is
 // synced after it, whatever appendfsync says.
-func MovesSlots(entry []byte) bool {
+func NeedsSync(entry []byte) bool {
 	if len(entry) < headerBytes {
 		return false
 	}
 	switch Kind(entry[1] &^ limitsFlag) {
 	case KindGates:
 		return true
+	case KindCommands:
+		d := decoder{rest: entry[headerBytes:]}
+		if entry[1]&limitsFlag != 0 {
+			d.fixed64()
+		}
+		if d.takes(itemRoom) {
+			d.number()
+		}
+		return d.isRecord() && !d.takes(itemSettlement)
 	case KindStage:
 		_, body, err := splitEntry(entry)
 		return err == nil && len(body) > 0 && StageStep(body[0]) == StageComplete

@@ -34,6 +34,7 @@ func CheckSnapshot(r io.Reader) error {
 func (m *Machine) adopt(s *frozenState) {
 	m.term, m.receipts.lost = s.term, s.index
 	m.waiters.restore(&s.waiters)
+	m.cross.restore(&s.cross)
 	m.keys.SetRev(s.rev)
 	for i := range s.gates {
 		g := &s.gates[i]
@@ -155,6 +156,8 @@ func (l *loader) Aux(name, value []byte) (err error) {
 			table = l.m.table
 		}
 		s.waiters, err = decodeWaiters(value, table)
+	case auxCross:
+		s.cross, err = decodeCross(value)
 	case auxDigest:
 		err = number(value, &l.want)
 	case auxRun:

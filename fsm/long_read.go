@@ -91,7 +91,7 @@ func (m *Machine) copyKeys(r *runner, op *Op, now int64) ViewResult {
 	r.begin(max(now, machine), machine, r.viewHeader(now))
 	r.reseed()
 	if !r.admit(op) {
-		return NotOwned
+		return max(r.obstacle, NotOwned)
 	}
 	if op.touches(allSlots) {
 		r.keyCopy.frozen = m.keys.Freeze()
@@ -158,11 +158,13 @@ func (r *runner) viewHeader(now int64) Header {
 
 // viewed ends a view whose reply begins at mark.
 func (r *runner) viewed(w *resp.Writer, mark int) ViewResult {
-	if r.ctx.NeedTick || r.ctx.NeedCopy {
+	if r.ctx.NeedTick || r.ctx.NeedCopy || r.obstacle != Served {
 		w.Truncate(mark)
 		r.lookups = lookups{} // the read will run again
 	}
 	switch {
+	case r.obstacle != Served:
+		return r.obstacle
 	case r.ctx.NeedTick:
 		return NeedTick
 	case r.ctx.NeedCopy:

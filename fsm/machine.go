@@ -69,6 +69,8 @@ type Machine struct {
 	receiptReply resp.Writer // the applier's: see receiptWriter
 	receipts     ring
 
+	cross crossState
+
 	// An element changes under both its slot's lock and gateMu, and may be read under either. The
 	// arrays are separate because every command reads a gate, while epochs are rarely read.
 	gateMu sync.RWMutex

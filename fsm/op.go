@@ -55,6 +55,7 @@ type Op struct {
 
 	serves    bool        // among the writes of effects: serve waiters at this point
 	withdraws *withdrawal // see Withdraw
+	cross     *crossOp    // nil unless the op belongs to a batch across groups
 
 	// Place marks a command of the frontend. The state machine does not run or log it, but notes
 	// where its reply belongs.
@@ -239,6 +240,8 @@ type Request struct {
 	// Ticket is set if a proxy has forwarded the request. It then stops at an op that is refused,
 	// without a call of Refuse: see Receipt.
 	Ticket Ticket
+	// Record, if set, is what the request logs in place of ops. It must be the first of its entry.
+	Record *Record
 
 	outcome  outcome   // see Receipt
 	effects  *effects  // set by Evaluate

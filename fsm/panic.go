@@ -120,7 +120,7 @@ func (m *Machine) undoTo(to stateMark) {
 // abandon resets the runner's context after a command has panicked.
 func (r *runner) abandon() {
 	r.ctx.Args, r.ctx.W, r.ctx.Applying, r.script = nil, nil, r.applier, nil
-	r.ctx.OnWait, r.ctx.OnlyReads = nil, false
+	r.ctx.OnWait, r.ctx.OnlyReads, r.ctx.Borrowed = nil, false, nil
 }
 
 // tryOp runs an op that changes nothing, or that is being evaluated. If it panics it has done

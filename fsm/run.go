@@ -38,6 +38,8 @@ type runner struct {
 	behind     *Place         // see Message.After
 	reads      func()         // the script's Op.Reads
 	evaluation *Evaluation    // the evaluation that the script belongs to, or nil
+	obstacle   ViewResult     // Pending or Crosses if the op cannot run here and now, else Served
+	remote     Remote         // of a Scripter
 
 	// Of the script: Op.Forwarded, Op.Debug, Op.Calls and Op.Front.
 	forwarded, debug bool
@@ -116,7 +118,7 @@ func (r *runner) asWriter() {
 // the elements that the frontend adds.
 func (r *runner) runOp(op *Op, w *resp.Writer) {
 	if op.effects {
-		r.runEffects()
+		r.runEffects(op)
 		return
 	}
 	if op.timed() {
@@ -132,6 +134,8 @@ func (r *runner) runOp(op *Op, w *resp.Writer) {
 		r.runJoined(op, w)
 	case r.mayWait(op):
 		r.runWaiting(op, w)
+	case op.cross != nil:
+		r.runBorrowing(op, w)
 	default:
 		r.runCommand(op, w)
 	}
@@ -321,12 +325,17 @@ func (r *runner) runIn(c *command.Ctx, s *command.Spec, slot int32) {
 	}
 }
 
-// runFlush runs FLUSHALL or FLUSHDB, which delete staged keys too.
+// runFlush runs FLUSHALL or FLUSHDB, which delete staged keys too. In a batch they do not: their
+// source is flushed at the same moment, and may have staged newer keys since.
 func (r *runner) runFlush(c *command.Ctx, s *command.Spec) {
-	if s.Try(c) {
-		r.m.flushStages(s.Flags.Has(command.AllDatabases), c.Database)
-		r.m.noteFlush()
+	if !s.Try(c) {
+		return
 	}
+	if !r.m.cross.replaying {
+		r.m.flushStages(s.Flags.Has(command.AllDatabases), c.Database)
+	}
+	r.m.noteFlush()
+	r.m.cross.alarms.Load().ringAll()
 }
 
 // expire deletes a write's expired keys, and its hashes whose fields have all expired, before the

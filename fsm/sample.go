@@ -59,6 +59,12 @@ func (m *Machine) Sample() Sample {
 		p.number(m.waiters.last)
 		p.number(uint64(m.waiters.all.Len()))
 	}
+	if in := m.Intent(); in != nil {
+		p.number(in.Number)
+	}
+	for _, c := range m.Commitments() {
+		p.number(c.Number)
+	}
 	first := p.pick(slotmap.SlotCount)
 	for i := range sampleSlots {
 		slot := (first + i) % slotmap.SlotCount

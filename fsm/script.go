@@ -17,9 +17,8 @@ const (
 	errScriptCrossSlot = "ERR Script attempted to access keys that do not hash to the same slot"
 )
 
-// errScriptElsewhere is errScriptNonLocal for the client of a standalone port.
-const errScriptElsewhere = "ERR Script attempted to access a non local key: it runs at the " +
-	"master of its declared keys. Declare a key, and give all keys of the script the same hash tag"
+// errInterrupted answers the calls of a script that has met an obstacle. No client sees it.
+const errInterrupted = "ERR the script is undone, and runs again"
 
 // runScript runs a script command, and undoes its writes if the script is aborted.
 func (r *runner) runScript(op *Op) {
@@ -51,7 +50,7 @@ func (r *runner) runScript(op *Op) {
 	if n := op.Notes; n != nil { // Op.Calls is told only of the first run
 		n.errorCounted = r.ctx.ErrorCounted && (!r.ctx.Again || n.errorCounted)
 	}
-	if !r.ctx.Aborted {
+	if !r.ctx.Aborted && r.obstacle == Served {
 		if r.abortedBy != "" && errorFrom(r.ctx.W, from) == "" {
 			r.abortedBy = "" // the script has caught the error
 		}
@@ -89,8 +88,17 @@ func (r *runner) call(args [][]byte, w *resp.Writer) {
 		r.callFront(spec, args, w)
 		return
 	}
-	if text == "" {
+	switch {
+	case text != "" || r.obstacle != Served:
+	case r.remote == nil:
 		slot, text = r.bind(spec, args)
+	case NeedsGroup(spec, args):
+		r.callRemote(spec, args, w)
+		return
+	}
+	if r.obstacle != Served {
+		w.Error(errInterrupted)
+		return
 	}
 	switch {
 	case text != "" || !r.ctx.Applying || !mutates(spec):
@@ -206,9 +214,11 @@ func (r *runner) bind(spec *command.Spec, args [][]byte) (slot int32, text strin
 	if r.keys, err = spec.AppendKeyPositions(r.keys[:0], args); err != nil {
 		return r.slot, "" // the command reports what is wrong with its arguments
 	}
-	switch {
-	case r.forwarded && allSlots(spec) && !r.m.servesAll():
-		return NoSlot, resp.ErrAllMasters
+	switch in := r.m.Intent(); {
+	case in != nil && in.meets(&Op{Spec: spec, Args: args, Slot: ManySlots}):
+		return NoSlot, r.interrupt(Pending)
+	case r.forwarded && (allSlots(spec) || spec.ReadsAnySlot(args)) && !r.m.servesAll():
+		return NoSlot, r.interrupt(Crosses)
 	case r.slot == ManySlots:
 		if slot, text = r.served(args); spec.ReadsAnySlot(args) {
 			slot = ManySlots
@@ -234,6 +244,13 @@ func (r *runner) bind(spec *command.Spec, args [][]byte) (slot int32, text strin
 	return slot, ""
 }
 
+// interrupt ends the script, even if it catches errors. The caller of its op undoes the op.
+func (r *runner) interrupt(obstacle ViewResult) (text string) {
+	r.obstacle = obstacle
+	r.evaluation.Stop()
+	return errInterrupted
+}
+
 // slotsOf returns the slot of the first key, and whether the keys span several slots.
 func slotsOf(args [][]byte, keys []int) (first int32, several bool) {
 	first = int32(slotmap.KeySlot(args[keys[0]]))
@@ -250,7 +267,7 @@ func (r *runner) served(args [][]byte) (slot int32, text string) {
 		switch {
 		case r.m.serves(slotmap.KeySlot(args[at])):
 		case r.forwarded:
-			return NoSlot, errScriptElsewhere
+			return NoSlot, r.interrupt(Crosses)
 		default:
 			return NoSlot, errScriptNonLocal
 		}

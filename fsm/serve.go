@@ -71,13 +71,14 @@ func (ws *waiters) adopt(w *waiter, r *Request) {
 }
 
 // listen installs the hooks that report key changes to the waiters, or removes them if there are no
-// waiters.
+// waiters and no alarms.
 func (r *runner) listen() {
 	r.left = nil
+	wanted := !r.m.waiters.none() || r.m.cross.alarms.Load().some()
 	switch listens := r.ctx.OnChange != nil; {
-	case r.m.waiters.none() && listens:
+	case !wanted && listens:
 		r.ctx.OnChange, r.ctx.OnClear = nil, nil
-	case !r.m.waiters.none() && !listens:
+	case wanted && !listens:
 		r.ctx.OnChange, r.ctx.OnClear = r.onChange, r.onClear
 	}
 }
@@ -85,6 +86,9 @@ func (r *runner) listen() {
 // changed notes that something has happened to a key while clients wait.
 func (r *runner) changed(database uint32, key []byte) {
 	r.m.waiters.changed(database, key, r.kindOf(database, key))
+	if r.recording == nil {
+		r.m.cross.alarms.Load().ring(database, key)
+	}
 }
 
 // kindOf returns the kind of a key's value, 0 if there is none.
@@ -163,6 +167,9 @@ func (r *runner) serveQueue(first *place, limit int) {
 // serve runs a waiter's command for a key that is ready. If it panics nothing of it is done, and
 // the client gets an error. If Ctx.Looked is above limit, it gets an error without a run.
 func (r *runner) serve(w *waiter, key []byte, limit int) {
+	if r.passesOver(w) {
+		return
+	}
 	out := r.m.muted
 	defer r.m.actAs(0)()
 	switch {

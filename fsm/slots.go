@@ -34,8 +34,12 @@ func (r *runner) eachKey(op *Op, fn func(q *Op, key []byte)) {
 	}
 }
 
-// admit reports whether the gates of all of the op's slots let it run.
+// admit reports whether the gates of all of the op's slots let it run, and none is pending.
 func (r *runner) admit(op *Op) (ok bool) {
+	if r.obstacle = Served; r.m.Intent().holds(op) {
+		r.obstacle = Pending
+		return false
+	}
 	if op.Forwarded && op.needsAllSlots() {
 		return r.m.servesAll()
 	}
@@ -53,6 +57,9 @@ func (r *runner) admit(op *Op) (ok bool) {
 // serves reports whether a slot's gate is open. The keys of a released slot must not change, not
 // even by eviction: another group has them, or is about to.
 func (m *Machine) serves(slot uint16) bool { return m.gates[slot] == GateOwned }
+
+// mayChange reports whether a slot is served and not pending.
+func (m *Machine) mayChange(slot uint16) bool { return m.serves(slot) && !m.Intent().Has(slot) }
 
 // readsGates reports whether a command over all slots was sent to the owner of one of them.
 func (op *Op) readsGates() bool { return allSlots(op.Spec) && op.Slot >= 0 }

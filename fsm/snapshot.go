@@ -35,6 +35,7 @@ const (
 	auxGates   = "redoubt-gates" // as the body of a KindGates entry
 	auxWaiters = "redoubt-waiters"
 	auxPause   = "redoubt-pause" // see Pause.number
+	auxCross   = "redoubt-cross" // see frozenCross
 	auxRun     = "redoubt-keys"
 	auxDigest  = "redoubt-digest"
 )
@@ -115,6 +116,9 @@ func (f *Frozen) writeState(out *rdb.Writer) {
 	}
 	if waiters := s.waiters.encode(); waiters != nil {
 		out.Aux(auxWaiters, waiters)
+	}
+	if cross := s.cross.encode(); cross != nil {
+		out.Aux(auxCross, cross)
 	}
 }
 
@@ -231,6 +235,7 @@ type frozenState struct {
 	logHash     uint64
 	gates       []GateChange // runs of slots with the same gate and epoch; unset gates are omitted
 	waiters     frozenWaiters
+	cross       frozenCross
 }
 
 // Freeze takes the present state in constant time. It waits for the entry that is being applied.
@@ -243,7 +248,7 @@ func (m *Machine) Freeze() *Frozen {
 		pause: m.status.pause.Load(), gates: m.gateRuns()}
 	f.state.index, f.state.level = m.Applied(), m.Level()
 	_, f.state.logHash = m.LogHash()
-	f.state.waiters = m.waiters.freeze()
+	f.state.waiters, f.state.cross = m.waiters.freeze(), m.cross.freeze()
 	return f
 }
 

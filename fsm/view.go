@@ -18,6 +18,8 @@ const (
 	NotOwned // the slot's gate does not let the command run
 	Busy     // a script has been running for too long
 	NeedTick // a key has expired by the caller's clock, but not yet by the log time
+	Pending  // it needs a slot of the intent, and has to wait for a later entry
+	Crosses  // a forwarded script needs the keys of another group
 )
 
 // View runs a read-only op on the present state and appends its reply to w. now is the caller's
@@ -128,7 +130,7 @@ func (m *Machine) view(r *runner, op *Op, w *resp.Writer, now int64) ViewResult 
 	r.begin(max(now, machine), machine, r.viewHeader(now))
 	r.reseed()
 	if !r.admit(op) {
-		return NotOwned
+		return max(r.obstacle, NotOwned)
 	}
 	mark := w.Len()
 	if op.touches(scripting) {

@@ -120,13 +120,19 @@ const (
 	ErrUnblockedByClient = "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 )
 
+// Errors of an op across masters that exceeds a limit. It has had no effect.
+const (
+	ErrCrossLarge = "ERR across masters a request may have 16 MiB, and at one master write 32 MiB " +
+		"and read 64 MiB" + useHashTags
+	ErrCrossCopies = "ERR this command would copy more than 8 MiB between masters" + useHashTags
+	ErrCrossLong   = "ERR a script or transaction across masters may run for 1 second" + useHashTags
+
+	useHashTags = "; nothing was done. Keys with the same hash tag, as in {user1}:name and " +
+		"{user1}:mail, have one master and no such limit"
+)
+
 // Errors of a standalone port. The command did not run.
 const (
-	ErrSeveralMasters = "CROSSSLOT The keys of this command are on several masters. Give keys " +
-		"that are used together the same hash tag, as in {user1}:name and {user1}:mail, " +
-		"or use a cluster with one master"
-	ErrAllMasters = "CROSSSLOT This command needs all masters at once, which no hash tag can " +
-		"avoid. Use SCAN, send it to the cluster port of each master, or use a cluster with one master"
 	ErrNoMaster = "NOTRUN no master was reached within standalone-timeout; this command did " +
 		"not run and may be sent again"
 	ErrNoOwner   = "NOTRUN no master owns the hash slot of this key; see CLUSTER ADDSLOTS"

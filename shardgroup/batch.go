@@ -117,17 +117,28 @@ func (c *committer) submit(t *Tunnel, requests []*fsm.Request, tell []func(err e
 			tunnel: t}
 		pendings[i] = &all[i]
 	}
+	c.enqueue(pendings, tell)
+}
+
+// enqueue adds requests to the queue, and has their entry made if it is due.
+func (c *committer) enqueue(pendings []*pending, tell []func(err error)) {
 	taken, ok := c.queue.add(pendings...)
 	switch {
 	case !ok:
 		tellAll(tell, ErrClosed)
 	case len(taken) == 0:
 		c.wakeExpire()
-	case slices.ContainsFunc(taken, evaluates), c.clock.jumpedAhead(): // propose may take long
+	case c.mayTakeLong(taken):
 		c.slow <- taken
 	default:
 		c.proposed <- c.propose(taken)
 	}
+}
+
+// mayTakeLong reports whether propose may run scripts or a part, or wait for the voters' clocks.
+func (c *committer) mayTakeLong(taken []*pending) bool {
+	long := func(p *pending) bool { return p.part != nil || evaluates(p) }
+	return slices.ContainsFunc(taken, long) || c.clock.jumpedAhead()
 }
 
 func tellAll(tell []func(err error), err error) {
@@ -158,17 +169,20 @@ func (c *committer) propose(taken []*pending) *batch {
 		finishAll(taken, ErrNotLeading)
 		return nil
 	}
-	if taken = c.refuseWrites(refuseGone(refuseEnded(taken, term))); len(taken) == 0 {
+	taken, locked := c.arrange(taken, term)
+	if len(taken) == 0 {
 		return nil
 	}
 	b := c.spare
 	if b == nil {
 		b = &batch{}
 	}
-	c.spare = nil
+	c.spare, b.locksState = nil, locked
 	data := c.compose(b, taken)
 	var problem error
 	switch {
+	case len(b.pendings) == 0: // its scripts have met pending slots
+		problem = ErrNotRun
 	case len(data) > maxRequestBytes:
 		problem = ErrTooLarge
 	case len(data) > 2*maxEntryBytes && c.lacksSpace(len(data)): // smaller ones fit the reserve
@@ -196,7 +210,7 @@ func (c *committer) compose(b *batch, taken []*pending) []byte {
 	taken, later := splitAtWithdrawals(taken)
 	scripts := slices.ContainsFunc(taken, evaluates)
 	// Wait even for a slow tick: a script that runs before it is applied has to run again.
-	b.locksState = scripts && c.stateLock.lockWithin(c.opt.RequestTimeout)
+	b.locksState = b.locksState || scripts && c.stateLock.lockWithin(c.opt.RequestTimeout)
 	b.seq, b.proposed = c.seq.Add(1), time.Now()
 	h := c.header(fsm.KindCommands, b.seq)
 	if scripts {
@@ -206,10 +220,15 @@ func (c *committer) compose(b *batch, taken []*pending) []byte {
 	n := len(b.requests)
 	left = slices.Concat(taken[n:], left, later, behindOvertaken)
 	b.pendings, b.full = taken[:n], len(left) > 0
-	if b.full && !c.queue.putBack(left) {
-		finishAll(left, ErrClosed)
-	}
+	c.putBack(left)
 	return data
+}
+
+// putBack returns requests to the head of the queue, or finishes them if that is closed.
+func (c *committer) putBack(ps []*pending) {
+	if len(ps) > 0 && !c.queue.putBack(ps) {
+		finishAll(ps, ErrClosed)
+	}
 }
 
 // unlockState unlocks proposer.stateLock if the batch has locked it.

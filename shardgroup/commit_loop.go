@@ -23,7 +23,8 @@ import (
 //     If they do not come in time the loop makes the entry of those that are there. The timer
 //     starts when the first request arrives. The loop also makes entries that may take long, for
 //     callers of Submit: its stack has grown to what scripts need.
-//  4. propose runs scripts (scripts.go), encodes the requests, and hands the entry to Raft.
+//  4. propose runs scripts (scripts.go) or a part of a batch across groups (parts.go), encodes the
+//     requests, and hands the entry to Raft.
 //  5. The entry is applied. On this member the applier finds the batch again (member.Apply), writes
 //     the replies into the connections' buffers, and wakes those who wait in Do.
 //  6. The commit loop learns the outcome from Raft (conclude). Requests that the applier has not

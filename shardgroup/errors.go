@@ -20,6 +20,12 @@ var (
 	ErrNotOwned = notRun("the slot is not served by this group")
 	// ErrBusy is returned while a script has been running for too long.
 	ErrBusy = notRun("a script is running")
+	// ErrPending is returned by a read whose slot has waited too long for the settlement of a batch.
+	ErrPending = notRun("the slot waits for the outcome of a batch across groups")
+	// ErrCrosses is returned by a forwarded read whose script needs the keys of another group.
+	ErrCrosses = notRun("the script needs another group")
+	// ErrPartEnded is returned for a part that was dropped, has timed out, or did not count.
+	ErrPartEnded = notRun("the part has ended")
 	// ErrDismissed is returned for a request with scripts whose client is being closed
 	// (fsm.Request.Dismissed), and for a blocking command whose client has gone (refuseGone).
 	ErrDismissed = notRun("the client is being closed")

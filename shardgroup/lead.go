@@ -69,6 +69,7 @@ func (g *Group) leadTerm(term uint64) replica.LeaderChange {
 	defer r.wg.Wait()
 	defer cancel()
 	defer g.inflight.tunnels.endAll()
+	defer func() { finishAll(g.committer.queue.unpark(), ErrNotLeading) }()
 	g.timekeeper.beginClock()
 	if err := g.proposeNewTerm(ctx, term); err != nil {
 		g.log.Info("the first entry of the term failed", "term", term, "error", err)

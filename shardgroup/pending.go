@@ -21,6 +21,7 @@ type pending struct {
 
 	tunnel    *Tunnel // by which it came, or nil
 	overtaken bool    // scripts were put before it once: see splitBehindOvertaken
+	part      *Part   // whose place in the queue it is, or nil
 }
 
 // finish hands the outcome to the owner. After it p must not be touched.
@@ -45,6 +46,7 @@ func finishAll(ps []*pending, err error) {
 type queue struct {
 	mu       sync.Mutex // guards what follows
 	items    []*pending
+	parked   []*pending // they wait for the settlement of the intent: see parts.go
 	spare    []*pending // memory for items
 	need     int        // requests that complete an entry; 0: one is being made or in flight
 	counting bool       // countArrivals was called since the last arm
@@ -72,7 +74,7 @@ func (q *queue) add(ps ...*pending) (entry []*pending, ok bool) {
 	if q.counting {
 		q.arrived += len(ps)
 	}
-	if q.need == 0 || len(q.items) < q.need {
+	if q.need == 0 || len(q.items) < q.need && (q.idle != nil || !slices.ContainsFunc(ps, leads)) {
 		if first && q.need > 0 {
 			q.notifyWait()
 		}
@@ -119,7 +121,7 @@ func (q *queue) arm(more int) (entry []*pending, waited int, ok bool) {
 		q.becomeIdle()
 		return nil, waited, true
 	}
-	if len(q.items) >= q.need {
+	if len(q.items) >= q.need || slices.ContainsFunc(q.items, leads) {
 		entry = q.take()
 	} else if len(q.items) > 0 {
 		q.notifyWait()
@@ -202,7 +204,29 @@ func (q *queue) recycle(entry []*pending) {
 func (q *queue) empty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.items) == 0
+	return len(q.items) == 0 && len(q.parked) == 0
+}
+
+// park keeps requests until unpark. It finishes them if the queue is closed.
+func (q *queue) park(ps []*pending) {
+	q.mu.Lock()
+	closed := q.closed
+	if !closed {
+		q.parked = append(q.parked, ps...)
+	}
+	q.mu.Unlock()
+	if closed {
+		finishAll(ps, ErrClosed)
+	}
+}
+
+// unpark takes out the parked requests.
+func (q *queue) unpark() []*pending {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	parked := q.parked
+	q.parked = nil
+	return parked
 }
 
 // expire takes out the requests that have waited since before a time.
@@ -210,17 +234,18 @@ func (q *queue) expire(before time.Time) []*pending {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	var late []*pending
-	q.items = slices.DeleteFunc(q.items, func(p *pending) bool {
+	isLate := func(p *pending) bool {
 		if !p.since.Before(before) {
 			return false
 		}
 		late = append(late, p)
 		return true
-	})
+	}
+	q.parked, q.items = slices.DeleteFunc(q.parked, isLate), slices.DeleteFunc(q.items, isLate)
 	return late
 }
 
-// drain takes out all requests that wait.
+// drain takes out all requests that wait, except the parked ones.
 func (q *queue) drain() []*pending {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -241,7 +266,7 @@ func (q *queue) close() []*pending {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
-	left := q.items
-	q.items = nil
+	left := append(q.parked, q.items...)
+	q.items, q.parked = nil, nil
 	return left
 }

@@ -105,7 +105,7 @@ func (p *proposer) proposeAndWait(ctx context.Context, what string, entries ...[
 }
 
 func (p *proposer) proposeGates(ctx context.Context, changes []fsm.GateChange) error {
-	if !p.stateLock.lockWithin(p.opt.RequestTimeout) {
+	if !p.lockBetweenBatches(ctx) {
 		return errScriptsRun
 	}
 	defer p.stateLock.unlock()

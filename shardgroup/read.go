@@ -1,6 +1,7 @@
 package shardgroup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -28,6 +29,7 @@ import (
 //   - A read that comes after writes in a pipeline runs with their entry, at its place.
 //   - A read that meets a key which has expired by the trusted time, but not by the time of the
 //     entries applied so far, runs with the next entry (readByTick).
+//   - A read of a pending slot waits for the settlement (whenSettled).
 //   - A replica asks the leader for a read index (Raft thesis, section 6.4), waits until it has
 //     applied that, and then runs the read (ReadReplica).
 //   - So clients may know from a replica what the leader has committed, but not applied yet. The
@@ -119,11 +121,13 @@ func (r *reader) Read(ctx context.Context, op *fsm.Op, w *resp.Writer) error {
 func (r *reader) view(ctx context.Context) func(op *fsm.Op, w *resp.Writer) fsm.ViewResult {
 	p := &readProcessors{r: r, ctx: ctx}
 	return func(op *fsm.Op, w *resp.Writer) fsm.ViewResult {
-		result := r.Machine().ViewOn(p, op, w, r.clock.trusted())
-		if result == fsm.NeedTick && p.long && r.do(&fsm.Request{W: w.Fresh()}) == nil {
-			result = r.Machine().ViewOn(p, op, w, r.Machine().Now())
-		}
-		return result
+		return r.whenSettled(ctx, func() fsm.ViewResult {
+			result := r.Machine().ViewOn(p, op, w, r.clock.trusted())
+			if result == fsm.NeedTick && p.long && r.do(&fsm.Request{W: w.Fresh()}) == nil {
+				result = r.Machine().ViewOn(p, op, w, r.Machine().Now())
+			}
+			return result
+		})
 	}
 }
 
@@ -168,12 +172,23 @@ func (r *reader) readBy(
 	case err != nil:
 		w.Truncate(start)
 		return err
-	case seen == fsm.NotOwned:
-		return ErrNotOwned
-	case seen == fsm.Busy:
-		return ErrBusy
 	case seen == fsm.NeedTick:
 		return r.readByTick(ctx, op, w)
+	}
+	return errorOf(seen)
+}
+
+// errorOf returns why a view has written no reply, or nil.
+func errorOf(result fsm.ViewResult) error {
+	switch result {
+	case fsm.NotOwned:
+		return ErrNotOwned
+	case fsm.Busy:
+		return ErrBusy
+	case fsm.Pending:
+		return ErrPending
+	case fsm.Crosses:
+		return ErrCrosses
 	}
 	return nil
 }
@@ -271,18 +286,21 @@ func (r *reader) WatchWhole(
 func (r *reader) watch(
 	ctx context.Context, key []byte, look func(*fsm.Machine) fsm.Watch,
 ) (note fsm.Watch, err error) {
-	served := false
+	seen, slot := fsm.Served, slotmap.KeySlot(key)
 	err = r.proved(ctx, func() bool {
-		machine := r.member.machine.Load()
-		gate, _ := machine.Gate(slotmap.KeySlot(key))
-		served = gate != fsm.GateNone
-		note = look(machine)
-		return served
+		seen = r.whenSettled(ctx, func() fsm.ViewResult {
+			machine := r.Machine()
+			if gate, _ := machine.Gate(slot); gate == fsm.GateNone {
+				return fsm.NotOwned
+			} else if machine.Intent().Has(slot) {
+				return fsm.Pending
+			}
+			note = look(machine)
+			return fsm.Served
+		})
+		return seen == fsm.Served
 	})
-	if err == nil && !served {
-		err = ErrNotOwned
-	}
-	return note, err
+	return note, cmp.Or(err, errorOf(seen))
 }
 
 // WriteData writes this member's data as an RDB file: all that was acknowledged before the call, as
@@ -295,6 +313,9 @@ func (r *reader) WriteData(ctx context.Context, w io.Writer) error {
 	machine := r.Machine()
 	if machine.Applied() < index { // a snapshot is about to be loaded
 		return ErrNotOwned
+	}
+	if err := r.AwaitSettlement(ctx, machine.Intent()); err != nil { // it may be acknowledged
+		return err
 	}
 	return machine.Freeze().WriteAndRelease(w)
 }

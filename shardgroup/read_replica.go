@@ -128,15 +128,11 @@ func (r *reader) ReadStale(ctx context.Context, op *fsm.Op, w *resp.Writer) erro
 		return ErrNotOwned
 	}
 	p := &readProcessors{r: r, ctx: ctx}
-	switch r.viewReplica(w, func(m *fsm.Machine, now int64) fsm.ViewResult {
-		return m.ViewOn(p, op, w, now)
-	}) {
-	case fsm.NotOwned:
-		return ErrNotOwned
-	case fsm.Busy: // this member led until now, and still runs a script
-		return ErrBusy
-	}
-	return nil
+	return errorOf(r.whenSettled(ctx, func() fsm.ViewResult {
+		return r.viewReplica(w, func(m *fsm.Machine, now int64) fsm.ViewResult {
+			return m.ViewOn(p, op, w, now)
+		})
+	}))
 }
 
 // PeekReplica runs a quick read-only command on what this member has, if it has applied index,

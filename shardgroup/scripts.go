@@ -226,10 +226,11 @@ func (c *committer) evaluate(h fsm.Header, taken []*pending) (ready, left []*pen
 		finishAll(scripts[n:], ErrBusy)
 		scripts = scripts[:n]
 	}
+	ready = c.parkInterrupted(scripts[:n:n])
 	if now.Sub(began) > longEvaluation {
-		return scripts[:n:n], append(others, scripts[n:]...)
+		return ready, append(others, scripts[n:]...)
 	}
-	return append(scripts[:n:n], others...), scripts[n:]
+	return append(ready, others...), scripts[n:]
 }
 
 // splitBehindOvertaken returns the requests that the next entry may take, and those that wait.
@@ -254,7 +255,5 @@ func (c *committer) requeue(stale []*pending) {
 	for _, p := range stale {
 		p.req.Requeue()
 	}
-	if !c.queue.putBack(stale) {
-		finishAll(stale, ErrClosed)
-	}
+	c.putBack(stale)
 }

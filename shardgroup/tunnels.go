@@ -4,6 +4,7 @@ import (
 	"context"
 	crand "crypto/rand"
 	"encoding/binary"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,8 +22,9 @@ import (
 //     applies the request (fsm/tickets.go).
 //  2. With the outcomes the proxy is sent Tunnel.Told: an index up to which it has them all.
 //  3. When the tunnel ends, the proxy calls Resolve with that index, at whichever member leads.
-//  4. Resolve ends the tunnel if it is open here, commits a request that withdraws its waiters, and
-//     then reads the receipts.
+//  4. Resolve ends the tunnel if it is open here, commits a barrier and a request that withdraws
+//     its waiters, and then reads the receipts. The barrier is synced, so that no loss of power
+//     brings back an entry of the tunnel that an earlier leader has.
 //
 // After that commit no request of the tunnel can run. If the tunnel is of an earlier term, an entry
 // of that term is either applied or lost for good, and members skip its requests in all others. If
@@ -187,6 +189,9 @@ func (c *committer) Resolve(
 	}
 	c.inflight.tunnels.end(tunnel)
 	machine, told := c.Machine(), make(chan error, 1)
+	if err := c.Sync(ctx); err != nil && !errors.Is(err, ErrLevel) {
+		return fsm.Resolution{}, err
+	}
 	c.Submit([]*fsm.Request{c.withdrawalOf(tunnel)}, []func(error){func(err error) { told <- err }})
 	select {
 	case <-ctx.Done():

@@ -118,9 +118,7 @@ func (c *committer) resubmit(requests []*fsm.Request) {
 	for i, r := range requests {
 		pendings[i] = &pending{req: r, since: now, tell: c.resubmitted(r)}
 	}
-	if !c.queue.putBack(pendings) {
-		finishAll(pendings, ErrClosed)
-	}
+	c.putBack(pendings)
 	c.wakeExpire()
 }
 

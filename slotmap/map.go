@@ -136,6 +136,16 @@ func (m *Map) Ranges(g GroupID) []Range { return m.index.ranges[g] }
 // Count returns the number of slots of a group.
 func (m *Map) Count(g GroupID) int { return m.index.counts[g] }
 
+// Anchor returns the first group that owns slots, or "". Its leader runs the batches across groups.
+func (m *Map) Anchor() GroupID {
+	for _, g := range m.groups {
+		if m.Count(g.ID) > 0 {
+			return g.ID
+		}
+	}
+	return ""
+}
+
 // IsEnding reports whether a group owns no slots and all its members are being forgotten. Such a
 // group cannot be given slots, so its members are removed without waiting for its leader.
 func (m *Map) IsEnding(g *Group) bool { return m.Count(g.ID) == 0 && m.Staying(g.ID, "") == 0 }

@@ -28,6 +28,8 @@ type Ctx struct {
 	Databases func() int
 	// HasAllSlots, if set, reports whether this group serves every slot.
 	HasAllSlots func() bool
+	// Borrowed, if set, reports whether a key is another group's: see cross.go.
+	Borrowed func(key []byte) bool
 
 	// Compact returns the limits of Redis' compact encodings, which only OBJECT ENCODING and the
 	// like look at: members may have different ones. nil: the defaults.
@@ -394,7 +396,12 @@ func (c *Ctx) DictOf(key []byte) *keyspace.Dict {
 	return c.findDict(key)
 }
 
-func (c *Ctx) findDict(key []byte) *keyspace.Dict { return c.DictIn(slotmap.KeySlot(key)) }
+func (c *Ctx) findDict(key []byte) *keyspace.Dict {
+	if c.borrows(key) {
+		return c.Keys.Slot(slotmap.KeySlot(key)).Make(keyspace.LoanDatabase)
+	}
+	return c.DictIn(slotmap.KeySlot(key))
+}
 
 // DictIn returns the dictionary of a slot. It is for the state machine, not for handlers.
 func (c *Ctx) DictIn(slot uint16) *keyspace.Dict {

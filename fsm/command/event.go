@@ -142,7 +142,7 @@ func (e Event) OnReplica() Event {
 // Notify says what has happened to a key.
 func (c *Ctx) Notify(e Event, key []byte) {
 	c.tell(e, key)
-	if c.OnChange != nil && (e.mayEndWaits() || c.Level < slotmap.LevelThird) {
+	if c.OnChange != nil && (e.mayEndWaits() || c.Level < slotmap.LevelThird) && !c.borrows(key) {
 		c.OnChange(c.Database, key)
 	}
 }
@@ -158,7 +158,7 @@ func (e Event) mayEndWaits() bool {
 }
 
 func (c *Ctx) tell(e Event, key []byte) {
-	if c.OnEvent != nil {
+	if c.OnEvent != nil && !c.borrows(key) {
 		c.OnEvent(e, c.Database, key)
 	}
 }

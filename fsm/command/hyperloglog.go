@@ -24,7 +24,7 @@ func hyperloglogSpecs() []*Spec {
 		{Name: "pfadd", Arity: -2, Flags: Write | DenyOOM | Fast, Do: Plain(runPfadd),
 			Keys: oneKey("RW insert"), Since: "2.8.9", Complexity: "O(N) for N elements",
 			Summary: "Adds elements to a HyperLogLog"},
-		{Name: "pfcount", Arity: -2, Flags: ReadOnly | MayReplicate,
+		{Name: "pfcount", Arity: -2, Flags: ReadOnly | MayReplicate, Cross: Borrows,
 			Do: Parsed(parseSketches, runPfcount), Bounded: countsOne,
 			Keys: []KeySpec{{
 				Flags: "RW access", Index: 1, Last: -1, Step: 1,
@@ -34,7 +34,8 @@ func hyperloglogSpecs() []*Spec {
 			Since: "2.8.9", Complexity: "O(N) for N keys",
 			Summary: "Estimates how many different elements were added to any of some HyperLogLogs"},
 		{Name: "pfmerge", Arity: -2, Flags: Write | DenyOOM, Do: Parsed(parseSketches, runPfmerge),
-			Keys: append(keysAt(1, 0, "RW access insert"), keysAt(2, -1, "RO access")...), Since: "2.8.9",
+			Cross: Borrows,
+			Keys:  append(keysAt(1, 0, "RW access insert"), keysAt(2, -1, "RO access")...), Since: "2.8.9",
 			Complexity: "O(N) for N keys",
 			Summary:    "Adds to a HyperLogLog what others were given"},
 		{Name: "pfselftest", Arity: 1, Flags: Admin, Do: Plain(runPfselftest), Internal: true,

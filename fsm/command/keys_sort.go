@@ -17,8 +17,8 @@ import (
 // tag must place them in the slot of the sorted key. Redis Cluster has this rule since 7.4; earlier
 // versions refuse such patterns.
 //
-// On the standalone port a pattern may name keys in any slot (Spec.ReadsAnySlot), provided that one
-// group has all slots. No copy is made for such a SORT, so a long one keeps other clients waiting.
+// On the standalone port a pattern may name keys in any slot (Spec.ReadsAnySlot). It borrows
+// other groups' keys. No copy is made for such a SORT, so a long one keeps other clients waiting.
 
 func sortSpecs() []*Spec {
 	const (
@@ -31,12 +31,12 @@ func sortSpecs() []*Spec {
 	types := []string{"set", "sortedset", "list", "dangerous"}
 	read := append(oneKey("RO access"), KeySpec{Flags: "RO access", Notes: patterns})
 	return fromLevel(slotmap.LevelSecond, inGroup("generic", []*Spec{
-		{Name: "sort", Arity: -2, Flags: Write | DenyOOM | Builds,
+		{Name: "sort", Arity: -2, Flags: Write | DenyOOM | Builds, Cross: Borrows,
 			Do:   Parsed(func(a *Args) sortOptions { return parseSort(a, true) }, runSort),
 			Also: types, Keys: append(slices.Clone(read), KeySpec{Flags: "OW update", Notes: store}),
 			FindKeys: sortKeys, KeyPattern: sortPattern, Since: "1.0.0", Complexity: complexity,
 			Summary: "Sorts the elements of a list, set or sorted set"},
-		{Name: "sort_ro", Arity: -2, Flags: ReadOnly,
+		{Name: "sort_ro", Arity: -2, Flags: ReadOnly, Cross: Borrows,
 			Do:   Parsed(func(a *Args) sortOptions { return parseSort(a, false) }, runSort),
 			Also: types, Keys: read, FindKeys: func([][]byte) ([]int, error) { return []int{1}, nil },
 			KeyPattern: sortPattern, Since: "7.0.0", Complexity: complexity,
@@ -161,7 +161,7 @@ func patternSlot(pattern []byte) (uint16, bool) {
 }
 
 func runSort(c *Ctx, o sortOptions) {
-	if o.anySlot && !c.HasAllSlots() {
+	if o.anySlot && c.Borrowed == nil && !c.HasAllSlots() {
 		c.W.Error(errSortMasters)
 		return
 	}

@@ -18,17 +18,18 @@ import (
 
 func serverSpecs() []*Spec {
 	return []*Spec{
-		{Name: "dbsize", Arity: 1, Flags: ReadOnly | Fast | AllSlots, Do: Plain(runDbsize),
+		{Name: "dbsize", Arity: 1, Flags: ReadOnly | Fast | AllSlots, Do: Plain(runDbsize), Cross: Sums,
 			Since: "1.0.0", Group: "server", Complexity: "O(1)",
 			Summary: "Answers how many keys there are",
 			Tips:    []string{"request_policy:all_shards", "response_policy:agg_sum"}},
-		{Name: "flushall", Arity: -1, Flags: Write | AllSlots | AllDatabases,
+		{Name: "flushall", Arity: -1, Flags: Write | AllSlots | AllDatabases, Cross: Agrees,
 			Do:   Parsed(parseFlush, runFlushall),
 			Also: []string{"dangerous"}, Since: "1.0.0", Group: "server", Complexity: "O(N) for N keys",
 			Summary: "Removes all keys of all databases",
 			Tips:    []string{"request_policy:all_shards", "response_policy:all_succeeded"}},
 		{Name: "flushdb", Arity: -1, Flags: Write | AllSlots, Do: Parsed(parseFlush, runFlushdb),
-			Also: []string{"dangerous"}, Since: "1.0.0", Group: "server", Complexity: "O(N) for N keys",
+			Cross: Agrees,
+			Also:  []string{"dangerous"}, Since: "1.0.0", Group: "server", Complexity: "O(N) for N keys",
 			Summary: "Removes all keys of this database",
 			Tips:    []string{"request_policy:all_shards", "response_policy:all_succeeded"}},
 		{Name: "select", Arity: 2, Flags: Loading | Stale | Fast, Do: Parsed(ParseSelect, runSelect),

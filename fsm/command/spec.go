@@ -26,6 +26,7 @@ type Spec struct {
 	Channels   ChannelArgs
 	Program    Program
 	Pick       Pick
+	Cross      Crossing
 
 	// Waits reports whether a command with the flag Blocking may wait with these arguments; nil:
 	// with any.

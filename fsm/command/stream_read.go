@@ -98,6 +98,9 @@ type readOptions struct {
 	entries  int // that the consumer has got so far, of all streams
 }
 
+// ReadGroup returns the consumer group of a valid XREADGROUP, and nil for XREAD.
+func ReadGroup(args [][]byte) []byte { return parseRead(&Args{All: args}, true).group }
+
 func parseXread(a *Args) readOptions      { return parseRead(a, false) }
 func parseXreadgroup(a *Args) readOptions { return parseRead(a, true) }
 

@@ -15,7 +15,7 @@ import (
 
 func lcsSpecs() []*Spec {
 	return fromLevel(slotmap.LevelSecond, []*Spec{
-		{Name: "lcs", Arity: -3, Flags: ReadOnly, Do: Parsed(parseLCS, runLCS),
+		{Name: "lcs", Arity: -3, Flags: ReadOnly, Do: Parsed(parseLCS, runLCS), Cross: Borrows,
 			Keys: keysAt(1, 1, "RO access"), Since: "7.0.0", Group: "string",
 			Complexity: "O(N*M) for strings of N and M bytes",
 			Summary:    "Finds what two strings have in common, in the same order"},

@@ -123,16 +123,31 @@ func (a *Args) notNegative(millis int64) int64 {
 // WithTimeout returns the arguments of a command that waits, with another time-out. It does not
 // change args.
 func (s *Spec) WithTimeout(args [][]byte, millis int64) [][]byte {
-	at, timeout := len(args)-1, fmt.Appendf(nil, "%d.%03d", millis/1000, millis%1000)
+	at, inMillis := s.timeoutAt(args)
+	args = slices.Clone(args)
+	if args[at] = fmt.Appendf(nil, "%d.%03d", millis/1000, millis%1000); inMillis {
+		args[at] = strconv.AppendInt(nil, millis, 10)
+	}
+	return args
+}
+
+// Timeout returns for how many ms a valid command that may wait does so; 0 means for ever.
+func (s *Spec) Timeout(args [][]byte) (millis int64) {
+	at, inMillis := s.timeoutAt(args)
+	if inMillis {
+		return new(Args).Millis(args[at])
+	}
+	return new(Args).Seconds(args[at])
+}
+
+func (s *Spec) timeoutAt(args [][]byte) (at int, inMillis bool) {
 	switch {
 	case s.Waits != nil: // it waits only with the option BLOCK
-		at, timeout = blockOption(args)+1, strconv.AppendInt(nil, millis, 10)
+		return blockOption(args) + 1, true
 	case s.Keys[0].KeyNum: // the time-out stands before the number of keys
-		at = s.Keys[0].Index - 1
+		return s.Keys[0].Index - 1, false
 	}
-	args = slices.Clone(args)
-	args[at] = timeout
-	return args
+	return len(args) - 1, false
 }
 
 // The blocking commands of lists and of sorted sets share the following functions.

@@ -41,7 +41,7 @@ func (all *Keyspace) Follow(by []*Changes) { all.followers = by }
 // changed tells the followers that the record's key has changed, or is about to. The caller holds
 // the slot's lock until the change is complete.
 func (d *Dict) changed(r *record) {
-	if len(d.all.followers) > 0 && !d.db.staged {
+	if len(d.all.followers) > 0 && !d.db.staged && d.db.number != LoanDatabase {
 		d.tell(r.key())
 	}
 }

@@ -2,6 +2,7 @@ package keyspace
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"sync/atomic"
 
@@ -121,6 +122,10 @@ const (
 	blockBits = 7 // slots are counted in blocks of 128, to find the n-th key quickly
 	blocks    = slotmap.SlotCount >> blockBits
 )
+
+// LoanDatabase has the copies of other groups' keys while one command runs. No client can select
+// it, and between commands it is empty.
+const LoanDatabase = math.MaxInt32
 
 // DB is one database: the dictionaries of that number in all slots.
 type DB struct {

@@ -454,7 +454,7 @@ func (ag *Agent) openStore(s memberKey) (*persistence.GroupStore, error) {
 	o := persistence.GroupOptions{Engine: cfg.Raft.LogEngine, CheckSnapshot: check}
 	if !ag.Syncs() && s.role != roleWitness { // a witness's group may count on every write
 		o.NoSync, o.OnFailure = true, func(err error) { ag.GroupFailed(s, err) }
-		o.SyncEntry = fsm.MovesSlots
+		o.SyncEntry = fsm.NeedsSync
 		if ag.AppendFsync == "everysec" {
 			o.SyncEvery = time.Second
 		}

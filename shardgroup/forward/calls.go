@@ -103,6 +103,13 @@ func (p *Proxy) repeat(
 
 // call runs a handler at the link's leader. It returns errAgain if the link ends.
 func (l *link) call(ctx context.Context, name string, body []byte) ([]byte, error) {
+	return l.callUntil(ctx, nil, name, body)
+}
+
+// callUntil is call that also returns errAgain when silent is closed.
+func (l *link) callUntil(
+	ctx context.Context, silent <-chan struct{}, name string, body []byte,
+) ([]byte, error) {
 	answered := make(chan answer, 1)
 	s := l.proxy.beginPass()
 	s.mu.Lock()
@@ -126,6 +133,9 @@ func (l *link) call(ctx context.Context, name string, body []byte) ([]byte, erro
 			return nil, errAgain
 		}
 		return nil, errors.New(string(a.body))
+	case <-silent:
+		l.cancelCall(number)
+		return nil, errAgain
 	case <-ctx.Done():
 		l.cancelCall(number)
 		return nil, ctx.Err()

@@ -21,6 +21,7 @@ const (
 	kindUnwatch  byte = 4 // id of a watch
 	kindCall     byte = 5 // number, name; the rest is the body
 	kindCancel   byte = 6 // number of a call
+	kindCross    byte = 7 // a piece for the coordinator
 
 	// From the leader.
 	kindHello   byte = 128 // group, generation, term, id of the tunnel, index as in kindTold
@@ -349,11 +350,12 @@ func (d *pieceDecoder) script(op *fsm.Op, flags uint64, at position) {
 }
 
 // outcome is what became of a piece, or of the wait that it has left. Its message is: the receipt
-// without its reply, errors, overflowed, notes as a string; the rest is the reply.
+// without its reply, errors, overflowed, crosses, notes as a string; the rest is the reply.
 type outcome struct {
 	fsm.Receipt
 	errors     int    // resp.Writer.Errors
 	overflowed bool   // resp.Writer.Overflowed
+	crosses    bool   // a script of the next op needs the keys of another group
 	notes      []byte // see notes.go
 }
 
@@ -362,14 +364,14 @@ func (o *outcome) appendHead(b []byte) []byte {
 	head := fsm.Receipt{
 		Number: o.Number, Kind: o.Kind, Ran: o.Ran, Args: o.Args, Millis: o.Millis, How: o.How,
 	}
-	b = appendNumbers(head.AppendTo(b), uint64(o.errors), bit(o.overflowed, 1))
+	b = appendNumbers(head.AppendTo(b), uint64(o.errors), bit(o.overflowed, 1), bit(o.crosses, 1))
 	return appendString(b, o.notes)
 }
 
 func (o *outcome) decode(b []byte) error {
 	d := decoder{rest: b}
 	o.Receipt = d.receipt()
-	o.errors, o.overflowed, o.notes = d.upTo(math.MaxInt), d.bool(), d.bytes()
+	o.errors, o.overflowed, o.crosses, o.notes = d.upTo(math.MaxInt), d.bool(), d.bool(), d.bytes()
 	o.Reply = d.rest
 	return d.err()
 }

@@ -22,6 +22,9 @@ type job struct {
 	next, end int  // the piece is request.Ops[next:end]; the ops before it are answered
 	writes    bool // the piece goes through the log
 	scripts   bool // it has a script
+	crosses   bool // it goes to the coordinator
+
+	reached *fsm.Op // the op of which a script has reached for the keys of another group
 
 	// While the piece is in link.sent; guarded by Proxy.mu.
 	link   *link
@@ -114,9 +117,15 @@ func (j *job) endOf(n int) int {
 // settle takes the last outcome of the job's piece. The caller owns the job.
 func (j *job) settle(o *outcome) {
 	p := j.proxy
+	if o.crosses {
+		j.noteReached(j.endOf(o.Ran))
+	}
 	switch {
 	case o.Kind == fsm.ReceiptEnded:
 		j.settleWait(o)
+		return
+	case o.Ran == 0 && o.crosses:
+		p.again(j)
 		return
 	case o.Ran == 0:
 		p.repeated.Add(1)

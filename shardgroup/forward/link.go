@@ -58,6 +58,7 @@ type link struct {
 	unanswered int    // bytes of those
 	held       []*job // they wait for room
 	calls      map[uint64]chan<- answer
+	silent     chan struct{} // closed when the leader goes silent; nil until it is heard again
 }
 
 // linkTo returns the link to a group's leader. If there is none it has one made, and returns nil.
@@ -132,7 +133,7 @@ func (l *link) send(b *batch, kind byte, body []byte) {
 	switch {
 	case l.session != nil:
 		err = l.session.take(b, kind, body)
-	case kind == kindPiece || kind == kindCall:
+	case kind == kindPiece || kind == kindCross || kind == kindCall:
 		err = l.tunnel.Send(kind, body)
 	default: // it refers to an earlier message
 		err = l.tunnel.SendInOrder(kind, body)
@@ -153,7 +154,11 @@ func (s *pass) sendPiece(l *link, j *job) (fits bool) {
 	l.sent[j.number] = j
 	l.unanswered += j.bytes
 	s.forwarded.Add(1)
-	s.send(l, kindPiece)
+	if j.crosses {
+		s.send(l, kindCross)
+	} else {
+		s.send(l, kindPiece)
+	}
 	return true
 }
 
@@ -212,7 +217,8 @@ func (l *link) takeHello(d *decoder) error {
 	case group != l.group:
 		return errOtherGroup
 	}
-	l.leader, l.id, l.told, l.heard = from, id, told, time.Now()
+	l.leader, l.id, l.told = from, id, told
+	l.hear()
 	p.setLink(group, l)
 	return nil
 }
@@ -221,7 +227,15 @@ func (l *link) takeTold(index uint64) {
 	l.proxy.mu.Lock()
 	defer l.proxy.mu.Unlock()
 	if !l.retired { // from then on outcomes are dropped
-		l.told, l.heard = max(l.told, index), time.Now()
+		l.told = max(l.told, index)
+		l.hear()
+	}
+}
+
+// hear notes that the leader lives. Proxy.mu is held.
+func (l *link) hear() {
+	if l.heard = time.Now(); l.silent == nil {
+		l.silent = make(chan struct{})
 	}
 }
 
@@ -290,6 +304,10 @@ func (l *link) sweep() (from leader, silent bool) {
 		return late(j)
 	})
 	from, silent = l.leader, l.id != 0 && now.Sub(l.heard) > silenceTicks*tickInterval
+	if silent && l.silent != nil {
+		close(l.silent)
+		l.silent = nil
+	}
 	p.mu.Unlock()
 	for number, is := range dismissed {
 		if is() {

@@ -28,6 +28,7 @@ type piece struct {
 	tell    func(err error) // p.told
 	waiter  *waiter         // nil unless it is a blocking command
 	ran     int             // of a piece of reads: how many are answered
+	crosses bool            // see outcome
 
 	hasNotes bool
 	notes    []byte
@@ -60,12 +61,13 @@ func (p *piece) recycle() {
 	replies := reusable(p.writer.Bytes())
 	p.writer = resp.Writer{}
 	p.writer.Detach(replies)
-	p.session, p.ran, p.hasNotes, p.args = nil, 0, false, p.args[:0]
+	p.session, p.ran, p.crosses, p.hasNotes, p.args = nil, 0, false, false, p.args[:0]
 	p.notes, p.message, p.head = reusable(p.notes), reusable(p.message), reusable(p.head)
 	pieces.Put(p)
 }
 
-func (s *session) decodePiece(b *batch, body []byte) (*piece, error) {
+// decodePiece reads a piece. The coordinator has its own way to wait.
+func (s *session) decodePiece(b *batch, body []byte, forCoordinator bool) (*piece, error) {
 	p := newPiece()
 	p.session = s
 	if len(body) <= tunnel.FrameBytes || s.tunnel == nil {
@@ -81,7 +83,7 @@ func (s *session) decodePiece(b *batch, body []byte) (*piece, error) {
 	r := &p.request
 	r.Ticket.Number = p.number
 	switch {
-	case r.Ops[0].Waits:
+	case r.Ops[0].Waits && !forCoordinator:
 		p.waiter = s.newWaiter(p)
 	case p.hasNotes && r.Evaluates():
 		p.allowDismissal()
@@ -182,6 +184,7 @@ func (p *piece) told(err error) {
 	switch {
 	case err == nil:
 		p.request.PublishOrder().Own.End() // the proxy sends the messages
+		p.crosses = p.request.Obstacle() == fsm.Crosses
 		p.answer(p.request.Receipt())
 		s.flushSoon()
 	case errors.Is(err, shardgroup.ErrBusy):
@@ -205,7 +208,7 @@ func (p *piece) lose() { p.tell = nil }
 
 // answer sends the outcome of a piece, which must not be touched afterwards.
 func (p *piece) answer(c fsm.Receipt) {
-	s, o := p.session, outcome{Receipt: c}
+	s, o := p.session, outcome{Receipt: c, crosses: p.crosses}
 	o.Number, o.Reply = p.number, nil
 	if c.Ran > 0 {
 		if p.hasNotes {
@@ -223,7 +226,7 @@ func (p *piece) answer(c fsm.Receipt) {
 		p.waiter.told(&o)
 		return
 	}
-	p.head = o.appendHead(p.head)
+	p.head = o.appendHead(p.head[:0])
 	if s.send(kindOutcome, p.head, o.Reply); p.tell != nil {
 		p.recycle()
 	}

@@ -33,6 +33,12 @@
 // are (waits.go). A WATCH lives in the session that has answered it, and fails in any other
 // (watch.go).
 //
+// # Across groups
+//
+// An op that needs several groups is a piece for the anchor's leader, whose coordinator runs it
+// (crossing.go; package cross tells how). So is one whose script has reached for the keys of
+// another group (reaching.go). The coordinator uses this node's links to run its parts (parts.go).
+//
 // # Memory
 //
 // A link carries maxUnansweredBytes of pieces; further jobs are held, and cost only what their
@@ -53,6 +59,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,6 +69,7 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
+	"github.com/redoubtdb/redoubt/shardgroup/cross"
 	"github.com/redoubtdb/redoubt/shardgroup/tunnel"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -99,6 +107,10 @@ type Stats struct {
 	Resolved      uint64 // writes whose outcome was asked for, since their link had ended
 	Repeated      uint64 // pieces that did not run, and were routed again
 	Indeterminate uint64 // pieces that were answered INDETERMINATE
+
+	// Of this node as the coordinator: see cross.Stats.
+	Batches, Ops, Aborts uint64
+	Waiters              int
 }
 
 // Proxy forwards a node's requests, and runs those that are forwarded to it.
@@ -113,7 +125,10 @@ type Proxy struct {
 
 	front func(fsm.FrontCall) // fsm.Op.Front of the scripts that run here
 
-	sessions                                     atomic.Int64
+	coordinator *cross.Coordinator
+	reaching    reachingScripts
+
+	sessions                                     sync.Map // a set of *session
 	forwarded, resolved, repeated, indeterminate atomic.Uint64
 
 	mu        sync.Mutex // guards what follows, and the links
@@ -137,6 +152,8 @@ func Open(d Deps) (*Proxy, error) {
 	p.front = func(c fsm.FrontCall) { d.Frontend().ForwardedCall(c) }
 	p.handlers.Store(callResolve, handler(serveResolve))
 	p.handlers.Store(callWatch, handler(serveWatch))
+	p.lastWatch = rand.Uint64() >> 1
+	p.openCoordinator()
 	var err error
 	p.endpoint, err = tunnel.Open(tunnel.Deps{Bus: d.Bus, Timeout: d.NodeTimeout, Serve: p.serve})
 	if err != nil {
@@ -145,6 +162,8 @@ func Open(d Deps) (*Proxy, error) {
 	}
 	d.Bus.Handle(methodLeads, p.serveLeads)
 	p.wg.Go(p.retryLoop)
+	p.wg.Go(func() { p.coordinator.Run(p.ctx) })
+	p.wg.Go(p.watchIntents)
 	return p, nil
 }
 
@@ -161,8 +180,13 @@ func (p *Proxy) Close() {
 // Stats returns the counters.
 func (p *Proxy) Stats() Stats {
 	s := Stats{
-		Sessions: int(p.sessions.Load()), Forwarded: p.forwarded.Load(), Resolved: p.resolved.Load(),
-		Repeated: p.repeated.Load(), Indeterminate: p.indeterminate.Load(),
+		Forwarded: p.forwarded.Load(), Resolved: p.resolved.Load(), Repeated: p.repeated.Load(),
+		Indeterminate: p.indeterminate.Load(),
+	}
+	c := p.coordinator.Stats()
+	s.Batches, s.Ops, s.Aborts, s.Waiters = c.Batches, c.Ops, c.Aborts, c.Waiters
+	for range p.sessions.Range {
+		s.Sessions++
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -126,8 +126,8 @@ func (p *piece) peek(now int64) bool {
 }
 
 func (p *piece) answerReads(proved bool) {
-	if !proved {
-		p.ran = 0
+	if !proved && p.ran > 0 {
+		p.ran, p.crosses = 0, false
 	}
 	p.answer(fsm.Receipt{Ran: p.ran})
 }
@@ -201,6 +201,7 @@ func (p *piece) readAll() {
 		case errors.Is(err, shardgroup.ErrBusy):
 			r.W.Error(s.proxy.dep.Frontend().BusyText())
 		case err != nil:
+			p.crosses = errors.Is(err, shardgroup.ErrCrosses)
 			p.lose()
 			return
 		}

@@ -19,9 +19,10 @@ func (s *pass) advance(j *job) {
 		return
 	}
 	for j.tried = true; j.skipPlaces(); {
-		group, problem := groupOf(s.slots, &j.request.Ops[j.next])
+		group, crosses, problem := j.groupOf(s.slots, &j.request.Ops[j.next])
 		switch {
 		case group != "":
+			j.crosses = crosses
 			j.cut(s.slots, group)
 			s.forward(j, group)
 			return
@@ -68,7 +69,7 @@ func (p *Proxy) stall(j *job, now time.Time) {
 
 // cut sets the end of the piece that begins at j.next and goes to a group. A piece is either reads
 // alone, or begins with a write and is logged: then only fast reads may join it, since all members
-// run them and all writers wait.
+// run them and all writers wait. A piece for the coordinator takes along what is quick.
 func (j *job) cut(m *slotmap.Map, group slotmap.GroupID) {
 	ops := j.request.Ops
 	first := &ops[j.next]
@@ -78,15 +79,22 @@ func (j *job) cut(m *slotmap.Map, group slotmap.GroupID) {
 		if op.Place != nil {
 			continue
 		}
-		fits := op.IsWrite() == j.writes || j.writes && op.Spec.JoinsWrites(op.Args)
+		other, crosses, _ := j.groupOf(m, op)
+		fits := other == group && !crosses &&
+			(op.IsWrite() == j.writes || j.writes && op.Spec.JoinsWrites(op.Args))
+		if j.crosses {
+			fits = crosses || other != "" && isQuick(op)
+		}
 		if !fits || beginsPiece(op) {
 			return
 		}
-		if other, _ := groupOf(m, op); other != group {
-			return
-		}
-		j.scripts, j.end = j.scripts || has(op, command.Script), i+1
+		j.writes, j.scripts, j.end = j.writes || op.IsWrite(), j.scripts || has(op, command.Script), i+1
 	}
+}
+
+// isQuick reports whether an op takes a short time, and has a short reply as a rule.
+func isQuick(op *fsm.Op) bool {
+	return op.Slot >= 0 && op.Spec.Quick() && !op.Spec.Flags.Has(command.AllSlots) && !isScript(op)
 }
 
 // beginsPiece reports whether the ops before this one must have run when the leader looks at it.
@@ -109,9 +117,11 @@ func find(op *fsm.Op, flag command.Flag) *fsm.Op {
 
 func has(op *fsm.Op, flag command.Flag) bool { return find(op, flag) != nil }
 
-// groupOf returns the group that has to run an op, or else the error for its client. Only
-// here an op is refused for needing several groups.
-func groupOf(m *slotmap.Map, op *fsm.Op) (group slotmap.GroupID, problem string) {
+// groupOf returns the group that has to run an op, or else the error for its client. An op that
+// crosses goes to the anchor.
+func (j *job) groupOf(
+	m *slotmap.Map, op *fsm.Op,
+) (group slotmap.GroupID, crosses bool, problem string) {
 	o := owners{m: m}
 	if op.Slot >= 0 {
 		o.addSlot(uint16(op.Slot))
@@ -121,52 +131,39 @@ func groupOf(m *slotmap.Map, op *fsm.Op) (group slotmap.GroupID, problem string)
 	for i := range op.Watch {
 		o.addSlot(slotmap.KeySlot(op.Watch[i].Key))
 	}
-	switch {
-	case o.problem != "":
-		return "", o.problem
-	case o.group != "" && (len(op.Queue) == 0 || !has(op, command.AllSlots)):
-		return o.group, ""
+	// SCAN and RANDOMKEY have a slot, which counts only outside of transactions.
+	all := o.anySlot || (op.Slot < 0 || len(op.Queue) > 0) && has(op, command.AllSlots)
+	crosses = o.several || op.Slot < 0 && j.reaches(op)
+	if o.unowned || all && m.Assigned() < slotmap.SlotCount {
+		return "", false, resp.ErrNoOwner
 	}
-	// The op names no key, or is a transaction with a command such as FLUSHALL.
-	group, several := firstOwner(m)
-	switch {
-	case group == "":
-		return "", resp.ErrNoOwner
-	case !has(op, command.AllSlots): // any group can run it
-		return group, ""
-	case several:
-		return "", resp.ErrAllMasters
-	case m.Assigned() < slotmap.SlotCount:
-		return "", resp.ErrNoOwner
+	if o.group != "" && !all && !crosses {
+		return o.group, false, ""
 	}
-	return group, "" // which refuses it unless all its gates are open: the map may be behind
+	if group = m.Anchor(); group == "" {
+		return "", false, resp.ErrNoOwner
+	}
+	// A group refuses an op over all slots unless all its gates are open: the map may be behind.
+	return group, crosses || all && m.Count(group) < slotmap.SlotCount, ""
 }
 
-// firstOwner returns the first group that owns slots, and whether there are others.
-func firstOwner(m *slotmap.Map) (first slotmap.GroupID, several bool) {
-	for _, g := range m.Groups() {
-		if n := m.Count(g.ID); n > 0 {
-			return g.ID, n < m.Assigned()
-		}
-	}
-	return "", false
-}
-
-// owners finds the one group that owns some slots.
+// owners finds the groups that own some slots.
 type owners struct {
 	m       *slotmap.Map
-	group   slotmap.GroupID
-	problem string
+	group   slotmap.GroupID // one of them
+	several bool
+	unowned bool // a slot is
+	anySlot bool // a command may read keys that it does not name
 }
 
 func (o *owners) addSlot(slot uint16) {
 	switch owner := o.m.Owner(slot); {
 	case owner == "":
-		o.problem = resp.ErrNoOwner
+		o.unowned = true
 	case o.group == "":
 		o.group = owner
 	case o.group != owner:
-		o.problem = resp.ErrSeveralMasters
+		o.several = true
 	}
 }
 
@@ -177,6 +174,7 @@ func (o *owners) addKeys(op *fsm.Op) {
 	if op.Place != nil || isTransaction(op) {
 		return
 	}
+	o.anySlot = o.anySlot || op.Spec.ReadsAnySlot(op.Args)
 	var room [16]int
 	keys, _ := op.Spec.AppendKeyPositions(room[:0], op.Args)
 	for _, at := range keys {

@@ -12,6 +12,7 @@ import (
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/cross"
 	"github.com/redoubtdb/redoubt/shardgroup/tunnel"
 )
 
@@ -38,9 +39,12 @@ type session struct {
 
 	due atomic.Pointer[quickReads] // a list of those whose wait for a proof is over
 
+	parts parts // for the coordinator at the other end
+
 	mu        sync.Mutex // guards what follows
 	waiters   map[uint64]*waiter
-	dismissed map[uint64]bool // has the pieces with scripts that are under way
+	crossing  map[uint64]*cross.Job // the blocking commands that the coordinator has
+	dismissed map[uint64]bool       // has the pieces with scripts that are under way
 	calls     map[uint64]context.CancelFunc
 	watches   map[uint64]watch
 	callers   map[[2]string]command.Caller // by name and rules
@@ -82,15 +86,16 @@ func (p *Proxy) openSession(ctx context.Context, t *tunnel.Tunnel, l *link) (*se
 		waiters: map[uint64]*waiter{}, dismissed: map[uint64]bool{}, watches: map[uint64]watch{},
 		calls: map[uint64]context.CancelFunc{}, callers: map[[2]string]command.Caller{},
 	}
-	s.findCaller = s.caller
+	s.findCaller, s.crossing = s.caller, map[uint64]*cross.Job{}
+	s.parts.session, s.parts.alarms = s, fsm.NewAlarms()
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	return s, nil
 }
 
 // live greets the proxy, tells it how far the outcomes have come, and ends the session.
 func (s *session) live() {
-	s.proxy.sessions.Add(1)
-	defer s.proxy.sessions.Add(-1)
+	s.proxy.sessions.Store(s, nil)
+	defer s.proxy.sessions.Delete(s)
 	s.send(kindHello, appendNumbers(appendString(nil, string(s.group.ID())),
 		s.group.Generation(), s.log.Term, s.log.ID, s.log.Told()), nil)
 	tick := time.NewTicker(tickInterval)
@@ -113,7 +118,11 @@ func (s *session) live() {
 		w.absent.End()
 	}
 	clear(s.watches)
+	for _, j := range s.crossing {
+		s.proxy.coordinator.Withdraw(j)
+	}
 	s.mu.Unlock()
+	s.parts.alarms.Close()
 	s.sendInOrder(kindBye, nil, nil) // the proxy closes the tunnel when it has this
 	s.flush()
 	if s.link == nil {
@@ -182,6 +191,7 @@ func (s *session) flushSoon() {
 // batch is what has arrived together.
 type batch struct {
 	items []item
+	jobs  []*cross.Job
 	last  *command.Spec // see pieceDecoder
 
 	// Scratch memory of run.
@@ -204,9 +214,11 @@ var batches = sync.Pool{New: func() any { return &batch{} }}
 func (s *session) take(b *batch, kind byte, body []byte) error {
 	d := decoder{rest: body}
 	switch kind {
-	case kindPiece:
-		p, err := s.decodePiece(b, body)
-		if err == nil {
+	case kindPiece, kindCross:
+		p, err := s.decodePiece(b, body, kind == kindCross)
+		if err == nil && kind == kindCross {
+			b.jobs = append(b.jobs, s.newCrossJob(p))
+		} else if err == nil {
 			b.items = append(b.items, item{piece: p})
 		}
 		return err
@@ -214,9 +226,11 @@ func (s *session) take(b *batch, kind byte, body []byte) error {
 		b.items = append(b.items, item{call: s.takeCall(&d)})
 		return d.err()
 	case kindWithdraw:
-		if w := s.waiter(d.number()); w != nil {
+		number := d.number()
+		if w := s.waiter(number); w != nil {
 			b.items = append(b.items, item{withdrawn: w})
 		}
+		s.withdrawCrossJob(number)
 	case kindDismiss:
 		s.dismiss(d.number())
 	case kindUnwatch:
@@ -286,11 +300,16 @@ func (s *session) run(b *batch) {
 	if len(b.reads) > 0 {
 		s.read(b.reads)
 	}
+	if len(b.jobs) > 0 && serves {
+		s.proxy.coordinator.Submit(b.jobs)
+	}
+	clear(b.jobs)
 	clear(b.items)
 	clear(b.requests)
 	clear(b.tell)
 	clear(b.reads)
-	*b = batch{items: b.items[:0], requests: b.requests[:0], tell: b.tell[:0], reads: b.reads[:0]}
+	*b = batch{items: b.items[:0], jobs: b.jobs[:0], requests: b.requests[:0], tell: b.tell[:0],
+		reads: b.reads[:0]}
 }
 
 func (b *batch) add(r *fsm.Request, tell func(err error)) {

@@ -18,7 +18,8 @@ import (
 // have come and gone (keyspace/absent.go), or if the slot has had another owner, which may have
 // given out the same revision. Only the leader sees either in time. So its session keeps a record
 // of each watch, under an id that EXEC brings back. A session that lacks the record, because the
-// leader or the link has changed, lets EXEC fail as if the key had changed.
+// leader or the link has changed, lets EXEC fail as if the key had changed. Ids begin at a
+// random number, so that a batch across groups can name the watch of any proxy.
 
 // callWatch has the body: id, database, key. Its answer is: exists, revision.
 const callWatch = "forward.watch"
@@ -119,13 +120,28 @@ func (s *session) unwatch(id uint64) {
 
 // judge makes the comparison of those watched keys fail whose revisions say too little.
 func (s *session) judge(watches []fsm.Watch) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	for i := range watches {
-		w := &watches[i]
-		noted, ok := s.watches[w.ID]
-		if !ok || noted.epoch != s.epochOf(w.Key) || noted.absent != nil && noted.absent.Appeared() {
+		if w := &watches[i]; !s.vouchesFor(w) {
 			w.Exists, w.Rev = true, impossibleRev
 		}
 	}
+}
+
+// judgeForCoordinator is judge for a watch that another proxy has made at this leader.
+func (s *session) judgeForCoordinator(w *fsm.Watch) {
+	for key := range s.proxy.sessions.Range {
+		if other := key.(*session); other.group == s.group && other.log.Term == s.log.Term &&
+			other.vouchesFor(w) {
+			return
+		}
+	}
+	w.Exists, w.Rev = true, impossibleRev
+}
+
+// vouchesFor reports whether the session has a watch, and its revision says all.
+func (s *session) vouchesFor(w *fsm.Watch) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	noted, ok := s.watches[w.ID]
+	return ok && noted.epoch == s.epochOf(w.Key) && (noted.absent == nil || !noted.absent.Appeared())
 }

@@ -77,6 +77,8 @@ type Data struct {
 type Forwarding struct {
 	Tunnels, Sessions                            int
 	Forwarded, Resolved, Repeated, Indeterminate uint64
+	Batches, Ops, Aborts                         uint64
+	Waiters                                      int
 }
 
 func writeForwarding(d *Data, b *text) {
@@ -90,6 +92,10 @@ func writeForwarding(d *Data, b *text) {
 	b.put("forward_resolved", f.Resolved)
 	b.put("forward_repeated", f.Repeated)
 	b.put("forward_indeterminate", f.Indeterminate)
+	b.put("cross_batches", f.Batches)
+	b.put("cross_ops", f.Ops)
+	b.put("cross_aborts", f.Aborts)
+	b.put("cross_blocked_clients", f.Waiters)
 }
 
 // HotWindow is the window of time that HOTKEYS GET shows while hotkeys-top-k is above 0.
