@@ -65,7 +65,9 @@ func (m *Machine) mayChange(slot uint16) bool { return m.serves(slot) && !m.Inte
 func (op *Op) readsGates() bool { return allSlots(op.Spec) && op.Slot >= 0 }
 
 // needsAllSlots reports whether a forwarded op is right only in a group that has all slots.
-func (op *Op) needsAllSlots() bool { return op.touches(allSlots) && (op.isExec() || op.Slot < 0) }
+func (op *Op) needsAllSlots() bool {
+	return op.touches(allSlots) && (op.isExec() || op.Slot < 0) || op.readsAnySlot()
+}
 
 // gate is command.Ctx.Gate.
 func (r *runner) gate(slot uint16) (epoch uint64, open bool) {
