@@ -3,11 +3,13 @@ package cross
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
+	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -228,13 +230,21 @@ func (c *Coordinator) sendBack(j *Job) {
 	}
 }
 
-// fail answers the first op of a job with an error.
+// fail answers the first op of a job with an error. One that is only here with its pipeline is sent
+// back instead, since its own group has other limits.
 func (c *Coordinator) fail(j *Job, text string) {
+	op := &j.Request.Ops[0]
+	if op.Slot >= 0 && len(op.Watch) == 0 && !slices.ContainsFunc(op.Queue, overAllSlots) {
+		c.sendBack(j)
+		return
+	}
 	c.waiters.remove(j)
 	j.Request.W.Reset()
-	j.Request.W.Error(errorFor(&j.Request.Ops[0], text))
+	j.Request.W.Error(errorFor(op, text))
 	j.Client.Answer(fsm.Receipt{Ran: 1})
 }
+
+func overAllSlots(op fsm.Op) bool { return op.Spec != nil && op.Spec.Flags.Has(command.AllSlots) }
 
 func (c *Coordinator) patience() time.Duration {
 	return c.dep.NodeTimeout() / patienceParts << c.doublings

@@ -23,6 +23,7 @@ type job struct {
 	writes    bool // the piece goes through the log
 	scripts   bool // it has a script
 	crosses   bool // it goes to the coordinator
+	sentBack  bool // the last piece did not run
 
 	reached *fsm.Op // the op of which a script has reached for the keys of another group
 
@@ -117,7 +118,7 @@ func (j *job) endOf(n int) int {
 // settle takes the last outcome of the job's piece. The caller owns the job.
 func (j *job) settle(o *outcome) {
 	p := j.proxy
-	if o.crosses {
+	if j.sentBack = o.Ran == 0; o.crosses {
 		j.noteReached(j.endOf(o.Ran))
 	}
 	switch {

@@ -126,7 +126,7 @@ func TestPieces(t *testing.T) {
 		"SET a 1,SUNIONSTORE d a b":        2,
 		"SET a 1,BLPOP l 0":                1,
 	} {
-		j := &job{request: &fsm.Request{Ops: opsOf(lines)}}
+		j := &job{proxy: &Proxy{}, request: &fsm.Request{Ops: opsOf(lines)}}
 		if j.cut(m, node.Group); j.end != want {
 			t.Errorf("%s: the first piece has %d ops, want %d", lines, j.end, want)
 		}

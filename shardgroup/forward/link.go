@@ -292,6 +292,8 @@ func (l *link) sweep() (from leader, silent bool) {
 		switch {
 		case j.scripts && j.request.Dismissed != nil && now.Sub(j.since) >= tickInterval:
 			dismissed[j.number] = j.request.Dismissed
+		case j.sentBack && l.silent != nil && now.Sub(j.since) < 2*p.dep.Timeout():
+			// The leader is likely to say once more that it did not run, as when its slot is pending.
 		case j.writes && !j.scripts && j.wait == nil && late(j):
 			l.remove(j)
 			unknown = append(unknown, j)

@@ -37,7 +37,8 @@
 //
 // An op that needs several groups is a piece for the anchor's leader, whose coordinator runs it
 // (crossing.go; package cross tells how). So is one whose script has reached for the keys of
-// another group (reaching.go). The coordinator uses this node's links to run its parts (parts.go).
+// another group (reaching.go), and a pipeline that would be many pieces. The coordinator uses this
+// node's links to run its parts (parts.go).
 //
 // # Memory
 //

@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"slices"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
@@ -22,7 +23,9 @@ func (s *pass) advance(j *job) {
 		group, crosses, problem := j.groupOf(s.slots, &j.request.Ops[j.next])
 		switch {
 		case group != "":
-			j.crosses = crosses
+			if j.crosses = crosses; !crosses && j.isScattered(s.slots) && s.hears(s.slots.Anchor()) {
+				j.crosses, group = true, s.slots.Anchor()
+			}
 			j.cut(s.slots, group)
 			s.forward(j, group)
 			return
@@ -69,7 +72,7 @@ func (p *Proxy) stall(j *job, now time.Time) {
 
 // cut sets the end of the piece that begins at j.next and goes to a group. A piece is either reads
 // alone, or begins with a write and is logged: then only fast reads may join it, since all members
-// run them and all writers wait. A piece for the coordinator takes along what is quick.
+// run them and all writers wait. A piece for the coordinator takes along what is short.
 func (j *job) cut(m *slotmap.Map, group slotmap.GroupID) {
 	ops := j.request.Ops
 	first := &ops[j.next]
@@ -83,7 +86,7 @@ func (j *job) cut(m *slotmap.Map, group slotmap.GroupID) {
 		fits := other == group && !crosses &&
 			(op.IsWrite() == j.writes || j.writes && op.Spec.JoinsWrites(op.Args))
 		if j.crosses {
-			fits = crosses || other != "" && isQuick(op)
+			fits = crosses || other != "" && mayJoinBatch(op)
 		}
 		if !fits || beginsPiece(op) {
 			return
@@ -92,10 +95,49 @@ func (j *job) cut(m *slotmap.Map, group slotmap.GroupID) {
 	}
 }
 
-// isQuick reports whether an op takes a short time, and has a short reply as a rule.
-func isQuick(op *fsm.Op) bool {
-	return op.Slot >= 0 && op.Spec.Quick() && !op.Spec.Flags.Has(command.AllSlots) && !isScript(op)
+// maxPieces is how many pieces of a pipeline cost about as much as a batch across groups.
+const maxPieces = 3
+
+// isScattered reports whether the next ops would be more pieces, which go one after the other. Then
+// they go to the coordinator, unless that has just sent them back.
+func (j *job) isScattered(m *slotmap.Map) bool {
+	ops := j.request.Ops[j.next:]
+	if len(ops) <= maxPieces || j.sentBack || m.Count(m.Anchor()) == m.Assigned() {
+		return false
+	}
+	pieces, last := 0, slotmap.GroupID("")
+	for i := 0; i < len(ops) && pieces <= maxPieces; i++ {
+		switch op := &ops[i]; {
+		case op.Place != nil:
+		case !mayJoinBatch(op):
+			return false
+		case m.Owner(uint16(op.Slot)) != last:
+			pieces, last = pieces+1, m.Owner(uint16(op.Slot))
+		}
+	}
+	return pieces > maxPieces
 }
+
+// mayJoinBatch reports whether an op of one slot would not keep a batch waiting for long.
+func mayJoinBatch(op *fsm.Op) bool {
+	if op.Slot < 0 || beginsPiece(op) {
+		return false
+	}
+	if isTransaction(op) {
+		long := func(q fsm.Op) bool { return q.Place == nil && !isShort(&q) }
+		return !slices.ContainsFunc(op.Queue, long)
+	}
+	return isShort(op)
+}
+
+func isShort(op *fsm.Op) bool {
+	s := op.Spec
+	return s.Flags&(command.AllSlots|command.Script|command.Builds) == 0 &&
+		(s.Flags.Has(command.Write) || s.Quick() || s.JoinsWrites(op.Args))
+}
+
+// hears reports whether there is a link to a group whose leader is not silent.
+func (p *Proxy) hears(group slotmap.GroupID) bool { return p.participant(group) != nil }
 
 // beginsPiece reports whether the ops before this one must have run when the leader looks at it.
 func beginsPiece(op *fsm.Op) bool {

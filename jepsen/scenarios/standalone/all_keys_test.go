@@ -131,8 +131,11 @@ func usedMemory(t *testing.T, info string) (bytes int) {
 func TestCommandsOnAllKeysOfSeveralGroups(t *testing.T) {
 	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
 		p, far := connect(t, c, 3), keyAt(c, 2, "far")
-		for _, words := range [][]string{{"KEYS", "*"}, {"DBSIZE"}, {"FLUSHDB"}, {"FLUSHALL"}} {
-			p.refused("SCAN", words...)
+		for _, flush := range []string{"FLUSHDB", "FLUSHALL"} {
+			p.gets("OK", "MSET", far, "1", keyAt(c, 0, "near"), "2")
+			p.gets("["+far+"]", "KEYS", "f*")
+			p.gets("2", "DBSIZE")
+			p.gets("OK", flush)
 		}
 		p.refused("cluster port", "DEBUG", "DIGEST")
 		p.refused("cluster port", "SYNC")
@@ -189,20 +192,21 @@ func TestInspectingKeysOfOtherGroups(t *testing.T) {
 	})
 }
 
-// A script must not take the keys of its master for all keys. One on the cluster port may.
+// A script sees the keys of all masters. One on the cluster port sees those of its own.
 func TestScriptsOnAllKeysOfSeveralGroups(t *testing.T) {
 	const call = "return redis.call(unpack(ARGV))"
 	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
-		p, key := connect(t, c, 3), keyAt(c, 0, "k")
-		p.gets("OK", "SET", key, "1")
-		for _, words := range [][]string{
-			{"KEYS", "*"}, {"DBSIZE"}, {"SCAN", "0"}, {"RANDOMKEY"}, {"FLUSHDB"}, {"FLUSHALL"},
-		} {
-			p.refused("all masters", append([]string{"EVAL", call, "0"}, words...)...)
-			p.refused("all masters", append([]string{"EVAL", call, "1", key}, words...)...)
-		}
-		p.refused("all masters", "EVAL_RO", call, "0", "DBSIZE")
-		p.refused("hash tag", "EVAL", call, "1", key, "GET", keyAt(c, 1, "k"))
+		p, key, other := connect(t, c, 3), keyAt(c, 0, "k"), keyAt(c, 1, "other")
+		p.gets("OK", "SET", other, "2")
+		p.gets(other, "EVAL", call, "1", key, "RANDOMKEY")
+		p.gets("OK", "EVAL", call, "0", "FLUSHDB")
+		p.gets("0", "EVAL_RO", call, "0", "DBSIZE")
+		p.gets("OK", "MSET", key, "1", other, "2")
+		p.gets("["+other+"]", "EVAL", call, "1", key, "KEYS", "o*")
+		p.gets("2", "EVAL_RO", call, "0", "DBSIZE")
+		p.gets("2", "EVAL", call, "1", key, "GET", other)
+		p.gets("2", "EVAL", "local at, n = '0', 0 repeat local r = redis.call('SCAN', at) "+
+			"at, n = r[1], n + #r[2] until at == '0' return n", "0")
 		if got := simtest.Do(t, c, 0, "EVAL", call, "0", "DBSIZE"); got != "1" {
 			t.Errorf("on the cluster port: %s", got)
 		}
@@ -219,15 +223,17 @@ func TestAllKeysWhileASecondMasterBegins(t *testing.T) {
 		})
 		p := connect(t, c, 1)
 		p.gets("OK", "SET", key, "1")
-		for _, words := range [][]string{{"KEYS", "*"}, {"DBSIZE"}, {"FLUSHALL"}} {
+		for line, want := range map[string]string{
+			"KEYS *": "[" + key + "]", "DBSIZE": "1", "FLUSHALL": "OK",
+		} {
 			simtest.Await(t, "the key is counted", func() bool { return show(p.Do("DBSIZE")) == "1" })
 			tunnel := tunnels(t, c, 1, 0)[0]
 			tunnel.Stall(true, false)
-			p.begin(words...)
+			p.begin(strings.Fields(line)...)
 			moveSlot(t, c, key, 0, 1)
 			tunnel.Stall(false, false)
-			if got := p.next(); !strings.Contains(got, "all masters") {
-				t.Errorf("%v: got %s", words, got)
+			if p.hears(want); line == "FLUSHALL" {
+				p.gets("1", "SETNX", key, "1")
 			}
 			p.gets("1", "GET", key)
 			moveSlot(t, c, key, 1, 0)

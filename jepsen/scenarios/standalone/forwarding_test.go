@@ -98,23 +98,3 @@ func TestOutputLimitHoldsAtTheMaster(t *testing.T) {
 		}
 	})
 }
-
-// Only an op whose keys have several masters is refused, not its pipeline.
-func TestKeysOfSeveralMasters(t *testing.T) {
-	threeGroups(t, func(t *testing.T, c *sim.Cluster) {
-		a, b, p := keyAt(c, 0, "a"), keyAt(c, 1, "b"), connect(t, c, 5)
-		replies := p.Pipeline([]string{"MSET", a, "1", keyAt(c, 0, "c"), "1"},
-			[]string{"MSET", a, "2", b, "2"}, []string{"SET", b, "3"}, []string{"GET", a})
-		for i, want := range []string{"OK", "hash tag", "OK", "1"} {
-			if got := show(replies[i]); !strings.Contains(got, want) {
-				t.Errorf("reply %d is %s, want %s", i, got, want)
-			}
-		}
-		p.gets("1", "EVAL", "return 1", "0")
-		p.refused("all masters", "FLUSHALL")
-		p.must("WATCH", a)
-		p.must("MULTI")
-		p.must("GET", b)
-		p.refused("hash tag", "EXEC")
-	})
-}

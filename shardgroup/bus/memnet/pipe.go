@@ -31,6 +31,7 @@ type pipe struct {
 	sending  time.Time // until when a narrow link carries what this end has written
 	lostAt   string    // an address of this end's host, if that crashed and sent no reset
 	opening  []byte    // the beginning of this end's first write
+	written  int       // bytes, by this end
 	stalled  bool      // nothing arrives at this end: see Conn.Stall
 }
 
@@ -132,6 +133,7 @@ func (p *pipe) Write(b []byte) (int, error) {
 	if p.opening == nil {
 		p.opening = slices.Clone(b[:min(len(b), maxOpening)])
 	}
+	p.written += len(b)
 	n := 0
 	for {
 		switch {

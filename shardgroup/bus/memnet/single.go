@@ -38,3 +38,10 @@ func (c Conn) Stall(fromDialer, toDialer bool) {
 	c.dialer.other.wake()
 	c.dialer.wake()
 }
+
+// Bytes returns how many both ends have written.
+func (c Conn) Bytes() int {
+	c.dialer.net.mu.Lock()
+	defer c.dialer.net.mu.Unlock()
+	return c.dialer.written + c.dialer.other.written
+}
