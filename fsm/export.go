@@ -131,7 +131,7 @@ const (
 func (e *Export) elementsOf(k keyspace.ChangedKey) int {
 	key := []byte(k.Key)
 	s := e.m.keys.Slot(slotmap.KeySlot(key))
-	s.RLock()
+	e.m.applying.share(&s.RWMutex)
 	defer s.RUnlock()
 	v, _, ok := s.In(k.Database).Lookup(key)
 	if !ok {
@@ -219,7 +219,7 @@ func (e *Export) nextSlot() {
 // key: a concurrent deletion moves a key only to a lower position.
 func (e *Export) scan() {
 	s := e.m.keys.Slot(uint16(e.slot))
-	s.RLock()
+	e.m.applying.share(&s.RWMutex)
 	defer s.RUnlock()
 	if e.dbs == nil {
 		for d := range s.Dicts() { // the keys of a dictionary created later all count as changed
@@ -247,7 +247,7 @@ func (e *Export) scan() {
 func (e *Export) again(k keyspace.ChangedKey) {
 	key := []byte(k.Key)
 	s := e.m.keys.Slot(slotmap.KeySlot(key))
-	s.RLock()
+	e.m.applying.share(&s.RWMutex)
 	defer s.RUnlock()
 	d := s.In(k.Database)
 	v, expire, ok := d.Lookup(key)
@@ -374,7 +374,7 @@ func (e *Export) more() {
 	}
 	key := []byte(e.large.Key)
 	s := e.m.keys.Slot(slotmap.KeySlot(key))
-	s.RLock()
+	e.m.applying.share(&s.RWMutex)
 	defer s.RUnlock()
 	d := s.In(e.large.Database)
 	v, _, _ := d.Lookup(key)

@@ -51,7 +51,7 @@ type Machine struct {
 	events   *Events
 	clock    func() int64
 
-	applying sync.RWMutex // see the package comment; guards what follows
+	applying applyLock // see the package comment; guards what follows
 	keys     *keyspace.Keyspace
 	term     uint64
 	stages   []*stage            // in the order in which they have begun
@@ -122,6 +122,7 @@ func New(o Options) *Machine {
 		table: o.Table, stats: o.Stats, panicked: o.Panicked, scripts: o.Scripts,
 		limit: o.Databases, compact: o.Compact, clock: o.Clock, events: o.Events, keys: keyspace.New(),
 		muted: &resp.Writer{}, proposer: o.Proposer,
+		applying: applyLock{turn: make(chan struct{}, 1)},
 	}
 	if m.clock == nil {
 		m.clock = func() int64 { return 0 }
@@ -239,7 +240,7 @@ func (m *Machine) Owned() []slotmap.Range {
 // SlotLen returns the number of keys in a slot, in all databases.
 func (m *Machine) SlotLen(slot uint16) int {
 	s := m.keys.Slot(slot)
-	s.RLock()
+	m.applying.share(&s.RWMutex)
 	defer s.RUnlock()
 	return s.Len()
 }
@@ -247,7 +248,7 @@ func (m *Machine) SlotLen(slot uint16) int {
 // SlotBytes returns about how many bytes the keys of a slot take.
 func (m *Machine) SlotBytes(slot uint16) int64 {
 	s := m.keys.Slot(slot)
-	s.RLock()
+	m.applying.share(&s.RWMutex)
 	defer s.RUnlock()
 	return s.Bytes()
 }
@@ -255,7 +256,7 @@ func (m *Machine) SlotBytes(slot uint16) int64 {
 // CountKeys returns the number of keys in a slot of a database.
 func (m *Machine) CountKeys(database uint32, slot uint16) int {
 	s := m.keys.Slot(slot)
-	s.RLock()
+	m.applying.share(&s.RWMutex)
 	defer s.RUnlock()
 	return s.In(database).Len()
 }
@@ -266,7 +267,7 @@ func (m *Machine) SlotKeys(database uint32, slot uint16, n int) [][]byte {
 	const spare = 1024 // for keys that are added before the lock is taken
 	keys := make([][]byte, 0, min(n, m.CountKeys(database, slot)+spare))
 	s := m.keys.Slot(slot)
-	s.RLock()
+	m.applying.share(&s.RWMutex)
 	defer s.RUnlock()
 	return appendKeys(keys, s.In(database), n)
 }
@@ -276,7 +277,7 @@ func (m *Machine) SlotKeys(database uint32, slot uint16, n int) [][]byte {
 // deletion for a change.
 func (m *Machine) WatchKey(database uint32, key []byte, now int64) Watch {
 	s := m.keys.Slot(slotmap.KeySlot(key))
-	s.RLock()
+	m.applying.share(&s.RWMutex)
 	defer s.RUnlock()
 	return m.watch(s, database, key, now)
 }
@@ -285,7 +286,7 @@ func (m *Machine) WatchKey(database uint32, key []byte, now int64) Watch {
 // (of consumer groups).
 func (m *Machine) WatchWhole(database uint32, key []byte, now int64) Watch {
 	s := m.keys.Slot(slotmap.KeySlot(key))
-	s.RLock()
+	m.applying.share(&s.RWMutex)
 	defer s.RUnlock()
 	w := m.watch(s, database, key, now)
 	w.Digest = streamDigest(s, database, key)

@@ -88,7 +88,7 @@ func viewOn(p Processors, n Length, view func() ViewResult) ViewResult {
 // lockFor returns the lock that a view of an op needs.
 func (m *Machine) lockFor(op *Op) *sync.RWMutex {
 	if op.manySlots() {
-		return &m.applying
+		return &m.applying.shared
 	}
 	return &m.keys.Slot(uint16(op.Slot)).RWMutex
 }
