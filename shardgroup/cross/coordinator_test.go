@@ -118,7 +118,8 @@ func newRig(t *testing.T) *rig {
 		g := &group{m: fsm.New(fsm.Options{Table: table}), free: make(chan struct{}, 1),
 			verdict: Committed}
 		g.free <- struct{}{}
-		g.m.ChangeGates([]fsm.GateChange{{From: slots.Start, To: slots.End, Gate: fsm.GateOwned}})
+		open := fsm.GateChange{From: slots.Start, To: slots.End, Gate: fsm.GateOwned, Epoch: 1}
+		g.m.ChangeGates([]fsm.GateChange{open})
 		groups = append(groups, g)
 	}
 	r := &rig{table: table, anchor: groups[0], other: groups[1]}
