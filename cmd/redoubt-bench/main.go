@@ -85,6 +85,8 @@ func modes() []mode {
 			summary: "three masters with a replica each, beside Valkey with WAITAOF and without"},
 		{name: "standalone", run: (*bench).standalone, choices: patternIDs(patterns()), rounds: true,
 			summary: "the standalone port beside the cluster port, and twemproxy if it is installed"},
+		{name: "cross", run: (*bench).cross, choices: crossingIDs(), rounds: true, noRedis: true,
+			summary: "commands, transactions and scripts across three masters, and inside one"},
 		{name: "metrics", run: (*bench).metrics, choices: patternIDs(patterns()), rounds: true,
 			noRedis: true,
 			summary: "requests a second with a scrape of /metrics each second, and without http-port"},

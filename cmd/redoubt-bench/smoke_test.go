@@ -74,6 +74,25 @@ func TestStandaloneOfRealServers(t *testing.T) {
 	}
 }
 
+// TestCrossOfRealServers measures each kind of work inside one master and across three.
+func TestCrossOfRealServers(t *testing.T) {
+	args := []string{"-what", "cross", "-rounds", "1", "-n", "0.001", "-dir", t.TempDir(),
+		"-redoubt", tier.Server(t, proc.Build), "--", "--cluster-node-timeout", "5000"}
+	var out bytes.Buffer
+	if err := run(t.Context(), args, &out, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	wants := map[string]int{"| three masters / one master |": 2, "| 0 |": 0}
+	for _, c := range crossings() {
+		wants["| "+c.title+" |"] = 2
+	}
+	for text, want := range wants {
+		if n := strings.Count(out.String(), text); n != want {
+			t.Errorf("%q is there %d times, not %d, in\n%s", text, n, want, &out)
+		}
+	}
+}
+
 // TestMetricsOfRealServers measures with scrapes and without.
 func TestMetricsOfRealServers(t *testing.T) {
 	args := []string{"-what", "metrics", "-only", "get50", "-rounds", "1", "-n", "0.001",

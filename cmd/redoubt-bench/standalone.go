@@ -178,6 +178,7 @@ func (b *bench) compareWays(ctx context.Context, v *servers, ways []way) error {
 type taggedKeys []hashTag
 
 type hashTag struct {
+	name     string
 	master   int
 	set, get request
 }
@@ -192,7 +193,7 @@ func (t hashTag) request(write bool) request {
 func (s shape) taggedKeys(tags int) (keys taggedKeys) {
 	for i := range tags {
 		tag := fmt.Sprintf("{%04x}", i)
-		t := hashTag{set: numbered(set(tag))}
+		t := hashTag{name: tag, set: numbered(set(tag))}
 		t.get = numbered(client.AppendCommand(nil, "GET", tag+keyName(0)))
 		for _, end := s.slots(0); slotOf(tag) >= end; _, end = s.slots(t.master) {
 			t.master++
