@@ -125,13 +125,17 @@ func (c *client) equal(s gen.Step, want, got reply.Value) bool {
 			return c.allEqual(queue, want.Elems, got.Elems)
 		}
 	}
-	return s.Equal(want, got)
+	return c.servers.equal(s, want, got)
+}
+
+func (s *servers) equal(step gen.Step, want, got reply.Value) bool {
+	return step.Equal(want, got) || s.standalone && gen.DeclaredAcross(step.Args, want, got)
 }
 
 // allEqual compares the elements of EXEC's reply, and keeps the first difference for the report.
 func (c *client) allEqual(queue []gen.Step, want, got []reply.Value) bool {
 	for i := range queue {
-		if !queue[i].Equal(want[i], got[i]) {
+		if !c.servers.equal(queue[i], want[i], got[i]) {
 			c.first = fmt.Sprintf("\nelement %d, %q\nredis %q\nours  %q", i, queue[i].Args,
 				want[i].Raw, got[i].Raw)
 			return false

@@ -7,11 +7,11 @@
 // are random and seeded: REDOUBT_SEED chooses others, REDOUBT_SCALE more of them. Beside the
 // long programs there are thousands of short ones, each from an empty key space;
 // the flag -program plays the one with that seed. Each command
-// of redis-server is sent, or has a reason in notCompared. Not its job: clusters of several
-// groups, and faults.
+// of redis-server is sent, or has a reason in notCompared. Not its job: faults.
 //
 // What was added since Redis 7.0 is compared with Valkey 9 and Redis 8 (newer_test.go). A replica's
-// standalone port is compared with a redis-server that is in no cluster (standalone_test.go).
+// standalone port before three masters is compared with a redis-server that is in no cluster
+// (standalone_test.go).
 //
 // A reply may differ only where a comparison or a declared difference says so, with its
 // reason beside it and a row in docs/divergence.md.

@@ -2,6 +2,7 @@ package gen
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,6 +37,27 @@ func Declared(args []string, want, got reply.Value) bool {
 	return false
 }
 
+// DeclaredAcross is Declared for what differs only on a standalone port before several masters.
+func DeclaredAcross(args []string, want, got reply.Value) bool {
+	// SCAN ends its page where the slots of a master end, whatever its COUNT.
+	scans := func(arg string) bool { return strings.EqualFold(arg, "SCAN") }
+	return slices.ContainsFunc(args, scans) && shorterPage(want, got)
+}
+
+// shorterPage reports whether got has a part of the keys of a complete SCAN, and a cursor for the
+// rest. A script may return that among other replies.
+func shorterPage(want, got reply.Value) bool {
+	if len(want.Elems) != 2 || len(got.Elems) != 2 {
+		return false
+	}
+	if want.Elems[0].Text != "0" {
+		return shorterPage(want.Elems[0], got.Elems[0]) && reply.Exact(want.Elems[1], got.Elems[1])
+	}
+	all := want.Elems[1].Strings()
+	return got.Elems[0].Text != "0" && !slices.ContainsFunc(got.Elems[1].Strings(),
+		func(key string) bool { return !slices.Contains(all, key) })
+}
+
 // withoutLeastCount raises the least integer in LREM and LPOS by one. Redis 7.4 refuses it, and
 // Redoubt takes it, as Redis 7.0 does.
 func withoutLeastCount(s Step) Step {
@@ -47,6 +69,15 @@ func withoutLeastCount(s Step) Step {
 		}
 	}
 	return s
+}
+
+// within32Bits limits an index of LSET. Redis 7.4 takes only its lower 32 bits, and so may set an
+// element where Redoubt says that the index is out of range.
+func within32Bits(index string) string {
+	if n, err := strconv.ParseInt(index, 10, 64); err == nil && n != int64(int32(n)) {
+		return strconv.FormatInt(min(max(n, math.MinInt32), math.MaxInt32), 10)
+	}
+	return index
 }
 
 // withShortScores returns the reply of a command of sorted sets with the fewest digits for each

@@ -19,7 +19,7 @@ func listFamily() Family {
 		{1, func(g *Gen) Step { return g.plain("LTRIM", g.Key(), g.index(), g.index()) }},
 		{2, func(g *Gen) Step { return g.plain("LLEN", g.Key()) }},
 		{2, func(g *Gen) Step { return g.plain("LINDEX", g.Key(), g.index()) }},
-		{3, func(g *Gen) Step { return g.plain("LSET", g.Key(), g.index(), g.Value()) }},
+		{3, func(g *Gen) Step { return g.plain("LSET", g.Key(), within32Bits(g.index()), g.Value()) }},
 		{3, func(g *Gen) Step { return g.plain("LREM", g.Key(), g.index(), g.Value()) }},
 		{3, func(g *Gen) Step {
 			return g.plain("LINSERT", g.Key(), g.OneOf("BEFORE", "AFTER", "after", "foo"),
