@@ -14,8 +14,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 )
 
-// Applications without cluster support, on a cluster of one group of three. They all run at once,
-// and so share the cluster's faults.
+// Applications without cluster support. They all run at once, and so share the cluster's faults.
 
 var (
 	hasSidekiq = []string{"sidekiq", "--version"}
@@ -51,29 +50,46 @@ func pausedFor(d time.Duration) way {
 	}}
 }
 
-// TestFrameworks runs job queues with their default clients on the standalone port of node 0, while
-// the other two nodes fail. No worker may end or report an error, and each job has to run once.
+// TestFrameworks runs job queues with their default clients on one standalone port of three masters
+// with a replica each, while the other nodes fail. Their keys spread over the masters. No worker
+// may end or report an error, and each job has to run once.
 func TestFrameworks(t *testing.T) {
+	const masters = 3
+	c := standalone(t, masters, 2*masters)
+	ids := make([]string, masters) // group i has the nodes i and i+masters
+	for i := range ids {
+		ids[i] = c.Call(i, "CLUSTER", "MYSHARDID").Value.String()
+	}
+	anchor := slices.Index(ids, slices.Min(ids))
+	other, third := (anchor+1)%masters, (anchor+2)%masters
 	type fault struct {
+		group  int
 		master bool // else the replica
 		way    way
 	}
 	faults := []fault{
-		{true, dies}, {true, pausedFor(2 * time.Second)}, {false, dies}, {true, stops}, {true, dies},
+		{anchor, true, dies}, {other, true, dies}, {anchor, true, pausedFor(2 * time.Second)},
 	}
 	if *rounds > 0 {
-		faults = append(faults, fault{true, pausedFor(300 * time.Millisecond)},
-			fault{false, pausedFor(2 * time.Second)}, fault{true, pausedFor(4 * time.Second)})
-		faults = slices.Repeat(faults, 3**rounds)
+		for _, g := range []int{anchor, other, third} {
+			faults = append(faults, fault{g, true, pausedFor(300 * time.Millisecond)},
+				fault{g, false, pausedFor(2 * time.Second)}, fault{g, true, pausedFor(4 * time.Second)},
+				fault{g, false, dies}, fault{g, true, stops}, fault{g, true, dies})
+		}
+		faults = slices.Repeat(faults, *rounds)
 	}
-	c := oneGroup(t)
-	all := startAll(t, frameworks, []string{c.StandaloneAddr(0)})
+	proxy := third + masters
+	all := startAll(t, frameworks, []string{c.StandaloneAddr(proxy)})
 	defer all.report(t)
-	for i, f := range faults {
-		node := 1 + i%2
-		makeMaster(t, c, node)
-		if !f.master {
-			node = 3 - node
+	for _, f := range faults {
+		node, partner := f.group, f.group+masters
+		if partner != proxy && (c.Role(partner) == "master") == f.master {
+			node, partner = partner, node
+		}
+		if f.master {
+			makeMaster(t, c, node)
+		} else {
+			makeMaster(t, c, partner)
 		}
 		all.survive(t, c, node, f.way)
 	}
@@ -82,7 +98,7 @@ func TestFrameworks(t *testing.T) {
 // TestSentinelClients lets the node go that the Sentinel ports name. Each client has to find
 // another one while that is away.
 func TestSentinelClients(t *testing.T) {
-	c := oneGroup(t)
+	c := standalone(t, 1, 3)
 	all := startAll(t, sentinelClients,
 		[]string{c.SentinelAddr(0), c.SentinelAddr(1), c.SentinelAddr(2)})
 	defer all.report(t)
@@ -93,11 +109,12 @@ func TestSentinelClients(t *testing.T) {
 	}
 }
 
-func oneGroup(t *testing.T) *proc.Cluster {
+// standalone forms a cluster whose nodes have standalone and Sentinel ports.
+func standalone(t *testing.T, masters, nodes int) *proc.Cluster {
 	t.Helper()
-	c := prepare(t, 3)
+	c := prepare(t, nodes)
 	c.Standalone, c.Sentinel = true, true
-	if err := c.FormGroups(1); err != nil {
+	if err := c.FormGroups(masters); err != nil {
 		t.Fatal(err)
 	}
 	named(t, c) // there is none until the level has risen
