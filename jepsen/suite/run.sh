@@ -7,10 +7,12 @@
 # What counts is what redis-server passes. Of that each case has to pass here too, unless a line of
 # expected.txt names it (its unit, a colon, its name) before a comment that says why. Prints the
 # cases that failed without being named there, and those that are named and pass. Fails if there are any.
-# A case behind the word "skip" is not played at all.
+# A case behind the word "skip" is not played at all. Checks of encodings are left out: ours are
+# those of Redis 7.4, with which jepsen/differential compares them.
 #
 # With SUITE_MODE=standalone it plays without cluster mode, against the standalone port of a replica
-# and a plain redis-server. Then expected-standalone.txt counts besides expected.txt.
+# in a cluster of three masters, and a plain redis-server. The suite's keys lose their hash tags, so
+# that they spread over the masters. Then expected-standalone.txt counts besides expected.txt.
 #
 # Many cases, such as those of ACL, are left out there, since they want servers that the suite has
 # started. With SUITE_OWN=yes it starts all servers (server.sh), and plays these cases too.
@@ -30,6 +32,7 @@ case $mode:$own in
   *) echo 'SUITE_MODE is cluster, or standalone without SUITE_OWN' >&2; exit 2 ;;
 esac
 mkdir -p "$dir"
+source=$dir/source
 
 fetch() { # Debian's source package has the suite
   local apt="$dir/apt" keys=/usr/share/keyrings/debian-archive-keyring.gpg
@@ -45,6 +48,14 @@ fetch() { # Debian's source package has the suite
   for tool in redis-cli redis-benchmark; do ln -sf "$(command -v $tool)" "$dir/source/src/$tool"; done
 }
 
+# spread makes a copy of the suite whose keys have no hash tags, and plays that from now on.
+spread() {
+  rm -rf "$dir/spread"; mkdir "$dir/spread"
+  cp -a "$source"/{runtest,src,tests} "$dir/spread"
+  source=$dir/spread
+  find "$source/tests/unit" -name '*.tcl' -exec sed -i 's/{t}/<t>/g' {} +
+}
+
 # What two connections send at the same moment runs in the order in which it came in Redis, and in
 # either order here. So a client that does not wait for the reply to a command that may block, whose
 # name begins with b or x, or to an UNSUBSCRIBE, waits for 10 ms.
@@ -52,7 +63,7 @@ fetch() { # Debian's source package has the suite
 # On a standalone port invalidations come from the master a moment after the write's reply, and so
 # may also hit a value that is read just then. So there unit/tracking waits 50 ms before each command.
 pace() {
-  local client=$dir/source/tests/support/redis.tcl
+  local client=$source/tests/support/redis.tcl
   local pause='if {$deferred \&\& [regexp -nocase {^[bx]|unsubscribe$} $method]} { after 10 }'
   sed -i '/{ after [15]0 }$/d' "$client"
   sed -i "s/^        if {!.deferred} {$/        $pause\n&/" "$client"
@@ -85,8 +96,8 @@ play() {
 # play_own NAME UNIT COMMAND...: plays a unit with servers that the suite starts.
 play_own() {
   local name=$1 unit=$2 log=$dir/$1/${2//\//-}; shift 2
-  (cd "$dir/source" && SUITE_SERVER="$*" timeout -k 5 "$limit" ./runtest --cluster-mode --durable \
-    --clients 1 --tags "$tags -repl" --baseport "$(free_port)" --portcount 100 \
+  (cd "$source" && SUITE_SERVER="$*" timeout -k 5 "$limit" ./runtest --cluster-mode --durable \
+    --ignore-encoding --clients 1 --tags "$tags -repl" --baseport "$(free_port)" --portcount 100 \
     --skipfile "$dir/skip" --single "$unit") >"$log" 2>&1 || true
   note "$name" "$unit" "$log"
 }
@@ -119,21 +130,24 @@ start() {
 
 # serve NAME PORT COMMAND...: starts the server that the suite finds at a port.
 serve() {
-  local name=$1 port=$2 master=$(($2 + 1)) replica=$(($2 + 2)); shift 2
+  local name=$1 port=$2 replica=$(($2 + 1)) master=$(($2 + 2)) i; shift 2
   case $mode:$name in
     cluster:*)
       start "$port" "$@" --cluster-enabled yes
       await OK "$port" CLUSTER ADDSLOTSRANGE 0 16383
       await cluster_state:ok "$port" CLUSTER INFO ;;
     standalone:redis) start "$port" "$@" ;;
-    standalone:redoubt) # the long time-out keeps the master in its role on a busy machine
-      start "$master" "$@" --databases 16 --cluster-node-timeout 10000
+    standalone:redoubt) # the long time-out keeps the masters in their roles on a busy machine
       start "$replica" "$@" --standalone-port "$port" --cluster-node-timeout 10000
-      await OK "$master" CLUSTER ADDSLOTSRANGE 0 16383
+      for i in 0 1 2; do
+        start $((master + i)) "$@" --databases 16 --cluster-node-timeout 10000
+        ((i == 0)) || await OK $((master + i)) CLUSTER MEET 127.0.0.1 "$master"
+        await OK $((master + i)) CLUSTER ADDSLOTSRANGE $((i * 16384 / 3)) $(((i + 1) * 16384 / 3 - 1))
+      done
       await OK "$replica" CLUSTER MEET 127.0.0.1 "$master"
       await OK "$replica" CLUSTER REPLICATE "$(redis-cli -p "$master" CLUSTER MYID)"
       await master_link_status:up "$replica" INFO replication
-      await '^0$' "$port" EXISTS key ;;
+      await '^0$' "$port" EXISTS a b c ;;
   esac
 }
 
@@ -141,8 +155,8 @@ play_unit() {
   local name=$1 unit=$2 port pids=() data log; shift 2
   port=$(free_port) data=$(mktemp -d) log=$dir/$name/${unit//\//-}
   serve "$name" "$port" "$@"
-  (cd "$dir/source" && timeout -k 5 "$limit" ./runtest --host 127.0.0.1 --port "$port" "${mode_flags[@]}" --durable \
-    --clients 1 --tags "$tags" --baseport $((port + 45)) --portcount 4 \
+  (cd "$source" && timeout -k 5 "$limit" ./runtest --host 127.0.0.1 --port "$port" "${mode_flags[@]}" --durable \
+    --ignore-encoding --clients 1 --tags "$tags" --baseport $((port + 45)) --portcount 4 \
     --skipfile "$dir/skip" --single "$unit") >"$log" 2>&1 || true
   note "$name" "$unit" "$log"
   kill -9 "${pids[@]}" 2>/dev/null || true; wait "${pids[@]}" 2>/dev/null || true
@@ -157,8 +171,9 @@ passed() {
 
 fetch
 ln -sf "$here/server.sh" "$dir/source/src/redis-server"
+[ "$mode" = cluster ] || spread
 units=("$@")
-[ ${#units[@]} -gt 0 ] || mapfile -t units < <(cd "$dir/source" && ./runtest --list-tests | grep '^unit/')
+[ ${#units[@]} -gt 0 ] || mapfile -t units < <(cd "$source" && ./runtest --list-tests | grep '^unit/')
 play redis redis-server
 play redoubt "$PWD/bin/redoubt-server"
 
