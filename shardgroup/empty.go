@@ -16,11 +16,11 @@ import (
 
 // EmptyAt reports whether this is a data member without keys, and the index up to which it had
 // applied its log by then. Keys that remain of slots which another group has taken over do not
-// count: the leader is deleting them (gates.go, step 5).
+// count: the leader is deleting them (gates.go, step 5). An intent counts: it may bring keys.
 func (g *Group) EmptyAt() (index uint64, empty bool) {
 	index = g.replica.AppliedIndex() // first, so that the keys are no older
 	m, machine := g.topology.Map(), g.Machine()
-	if !g.HasState() || HasCompleteStage(machine) {
+	if !g.HasState() || HasCompleteStage(machine) || machine.Intent() != nil {
 		return 0, false
 	}
 	for slot := range uint16(slotmap.SlotCount) {

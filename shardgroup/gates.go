@@ -264,8 +264,9 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) {
 		seen = seeGates(m, machine)
 		due = planGates(m, g.opt.ID, machine, &pages)
 	}
-	forMap = append(forMap, due.mapChanges(m, g.opt.ID)...)
-	r.change(ctx, &r.calls.gates, forMap...)
+	leaving := due.mapChanges(m, g.opt.ID)
+	r.finishHandovers(ctx, machine, forMap, leaving)
+	forMap = append(forMap, leaving...)
 	r.unfinished = len(due.changes) > 0 && len(forMap) == 0
 	for i, looked := range pages {
 		switch {
@@ -276,4 +277,25 @@ func (r *leaderTerm) gates(ctx context.Context, m *slotmap.Map) {
 		}
 	}
 	r.quiet = *seen
+}
+
+// finishHandovers is change for the gates. Slots leave only when last_slots.go allows it.
+func (r *leaderTerm) finishHandovers(
+	ctx context.Context, machine *fsm.Machine, cancelled, leaving []slotmap.Change,
+) {
+	if len(cancelled)+len(leaving) == 0 || !r.calls.gates.start() {
+		return
+	}
+	r.wg.Go(func() {
+		defer r.calls.gates.finish()
+		r.send(ctx, cancelled...)
+		if len(leaving) == 0 {
+			return
+		}
+		if err := r.g.settleIfLast(ctx, machine); err != nil {
+			r.unsettled.Do(func() { r.g.log.Warn("released slots cannot leave yet", "error", err) })
+			return
+		}
+		r.send(ctx, leaving...)
+	})
 }

@@ -136,6 +136,7 @@ type leaderTerm struct {
 	transferring busy      // apart from config, which may be busy for as long as a copy takes
 	lastDetour   time.Time // see detour
 	noSuccessor  sync.Once // logs that no member can take over from a full disk
+	unsettled    sync.Once // logs that the last slots wait for batches
 	comparing    busy      // compareStates is at work
 	compared     time.Time // when the latest comparison began
 	idlePace     idlePace

@@ -29,6 +29,7 @@ func (g *Group) newMover() *migrate.Mover {
 			return nil
 		},
 		BytesPerSecond: g.opt.MigrationBytes, AwaitGC: g.dep.AwaitGC,
+		SettleBatches: g.settleIfLast,
 		CheckSteps: func() error {
 			if HasMissedSteps(g.topology.Map(), g.opt.ID, g.Machine()) {
 				return ErrMissedSteps

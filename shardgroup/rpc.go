@@ -34,6 +34,7 @@ func (g *Group) handlers() map[string]bus.Handler {
 	if g.member != nil {
 		maps.Copy(all, g.verifier.Handlers())
 		all[exportMethod] = g.mover.ServeExport
+		all[settleMethod] = g.serveSettle
 	}
 	return all
 }

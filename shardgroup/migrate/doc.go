@@ -12,10 +12,11 @@
 //  2. The target's leader has the map begin the hand-over (ReleaseMigration), with epoch h.
 //  3. The source's leader commits *release h* in its log, like at every hand-over
 //     (shardgroup/gates.go). After that entry only ticks change the slots (see suspendTicks).
-//     Clients wait from here on.
+//     Clients wait from here on. A slot that is pending in a batch is released by a later entry.
 //  4. The target fetches what is left, and last the source's count of keys and the sum of their
 //     revisions. An entry of the target compares them with the stage. If they are equal, the stage
-//     is complete for h.
+//     is complete for h. A source that has no slot left first has its batches settled
+//     (shardgroup/last_slots.go).
 //  5. The target's leader has the map finish the migration (FinishMigration): the slots are the
 //     target's, and the map records h for them (Map.CameBy).
 //  6. The target's leader commits *acquire*, which moves the keys from the stage into the slots, if

@@ -44,6 +44,8 @@ type Deps struct {
 	// AwaitGC waits while this node collects garbage. A migration allocates a lot: its pieces, and
 	// the pages that writes copy after a large key was cloned.
 	AwaitGC func(context.Context)
+	// SettleBatches is called when slots are released. They must not leave unless it returns nil.
+	SettleBatches func(context.Context, *fsm.Machine) error
 
 	// A map that release 0.2.0 has rebuilt may have missed steps of the group. Then CheckSteps
 	// fails, and no slot leaves. A stage that is complete for such a step stays.

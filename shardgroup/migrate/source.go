@@ -112,9 +112,36 @@ func decodeExportAnswer(b []byte) (*exportAnswer, error) {
 	return a, nil
 }
 
+// mutex is a lock whose holder may wait for a batch's part, and so for the network. Unlike a
+// sync.Mutex it lets the virtual time of tests pass meanwhile.
+type mutex struct {
+	mu   sync.Mutex // guards the rest
+	free *sync.Cond
+	held bool
+}
+
+func (m *mutex) Lock() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.free == nil {
+		m.free = sync.NewCond(&m.mu)
+	}
+	for m.held {
+		m.free.Wait()
+	}
+	m.held = true
+}
+
+func (m *mutex) Unlock() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.held = false
+	m.free.Signal()
+}
+
 // departures are the migrations from this group that its leader has begun to copy.
 type departures struct {
-	mu       sync.Mutex // guards the rest
+	mu       mutex // guards the rest
 	leading  bool
 	all      map[string]*departure
 	released map[string]releasedAt
@@ -139,7 +166,7 @@ type departure struct {
 	machine   *fsm.Machine
 	suspended atomic.Pointer[time.Time] // since when; see suspendTicks
 
-	mu     sync.Mutex // guards the rest
+	mu     mutex // guards the rest
 	export *fsm.Export
 	latest exportAnswer // with its keys, as long as they may be asked for again
 	long   longAnswer
@@ -180,6 +207,9 @@ func (mv *Mover) ServeExport(ctx context.Context, _ bus.Identity, body []byte) (
 		return nil, err
 	}
 	if mv.at(StepAnswer); answer.Total != nil {
+		if err := mv.SettleBatches(ctx, d.machine); err != nil {
+			return nil, err
+		}
 		mv.at(StepCounted)
 	}
 	answer.Now, answer.Asked = mv.Now(), r.Now
