@@ -53,11 +53,12 @@ var errNoBackup = errors.New("this node has no such backup or file: a backup end
 
 // backup is one attempt, and if that succeeds the backup.
 type backup struct {
-	s     *Service
-	id    string
-	limit time.Duration // of the stands
-	parts []*part
-	idle  *time.Timer // ends the backup
+	s      *Service
+	id     string
+	limit  time.Duration // of the stands
+	parts  []*part
+	anchor *part       // among them; nil if it is the only one
+	idle   *time.Timer // ends the backup
 }
 
 // part is one group in a backup.
@@ -147,6 +148,9 @@ func (b *backup) probe(ctx context.Context) error {
 			return fmt.Errorf("slots %s have no master", brief(p.Slots))
 		}
 		b.parts = append(b.parts, p)
+		if g.ID == m.Anchor() && m.Count(g.ID) < m.Assigned() {
+			b.anchor = p
+		}
 	}
 	slices.SortFunc(b.parts, func(p, q *part) int {
 		return cmp.Compare(p.Slots[0].Start, q.Slots[0].Start)
@@ -159,6 +163,9 @@ func (b *backup) probe(ctx context.Context) error {
 
 // freeze takes steps 2 to 4, and returns the map of the moment.
 func (b *backup) freeze(ctx context.Context) (*slotmap.Map, error) {
+	if err := b.holdBatches(ctx); err != nil {
+		return nil, err
+	}
 	if err := b.step(ctx, methodFreeze, func(p *part) any { return &p.Group }); err != nil {
 		return nil, err
 	}
@@ -170,6 +177,18 @@ func (b *backup) freeze(ctx context.Context) (*slotmap.Map, error) {
 		return nil, err
 	}
 	return m, b.step(ctx, methodConfirm, func(p *part) any { return &p.paused })
+}
+
+// holdBatches returns when the anchor runs no batch. It is not enough that the anchor stands: the
+// next batch would open parts in other groups, which could not stand while it waits for the anchor.
+func (b *backup) holdBatches(ctx context.Context) error {
+	if b.anchor == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	_, err := b.call(ctx, b.anchor, methodHold, 0)
+	return err
 }
 
 func (b *backup) latestMap(ctx context.Context) (*slotmap.Map, error) {

@@ -7,7 +7,9 @@
 //
 //  1. Probe. Each leader proves that it leads, and says which slots it serves. A dead or cut-off
 //     leader, a long script or a hand-over ends the attempt here, before any write is paused.
-//  2. Freeze. Each leader stands between two entries (shardgroup/stand.go), and freezes its state.
+//  2. Freeze. First the anchor's leader alone holds back the batches across groups (package cross).
+//     Then each leader awaits the settlement of its intent, stands between two entries
+//     (shardgroup/stand.go), and freezes its state. A freeze with an intent fails the attempt.
 //  3. When all have answered, the coordinator reads the map from the metadata leader. Each group's
 //     frozen gates must be open for exactly the slots that this map gives it.
 //  4. Confirm. Each leader checks that no later entry has shown, goes on, and proves its term.
@@ -19,8 +21,10 @@
 // The moment is that of step 3. Each freeze is a committed state from before it. Step 4 is a
 // linearizable read after it (shardgroup/read.go), and finds the same state. A group's state never
 // goes back, so it was this state at the moment. That holds for all groups and for the map, and
-// rests on no clock. The stands serve only to let step 4 succeed under load.
+// rests on no clock. The stands and the hold serve only to let an attempt succeed under load.
 //
+//   - A batch is decided after all its intents are logged. No group had an intent at the moment, so
+//     each batch was settled everywhere, or was not decided and has no write in any file.
 //   - A write is acknowledged only after the leader has applied it, with any appendfsync. So all
 //     that was acknowledged before the moment is in the freeze. With "appendfsync no" a group may
 //     lose such a write in a later power cut. The backup then has it, and has no gap for that.
@@ -41,10 +45,10 @@
 // # Limits
 //
 // A stand ends by itself, so a dead coordinator or a slow group pauses writes for the limit at
-// most. A leader refuses a second stand, so two backups cannot wait for each other: one or both
-// fail their attempt, and try again after a random time. A freeze costs memory as the keys change.
-// So a node keeps only a few, and drops them when the client goes, stops reading for long, or the
-// coordinator no longer renews them.
+// most. So does a hold, and a batch may meet both. A leader refuses a second stand or hold, so two
+// backups cannot wait for each other: one or both fail their attempt, and try again after a random
+// time. A freeze costs memory as the keys change. So a node keeps only a few, and drops them when
+// the client goes, stops reading for long, or the coordinator no longer renews them.
 package backup
 
 import (
@@ -66,6 +70,8 @@ type Deps struct {
 	LatestMap func(ctx context.Context) (*slotmap.Map, error)
 	// Call runs a method on another node. Fetch does so for a long answer.
 	Call, Fetch func(ctx context.Context, serverID, method string, body []byte) ([]byte, error)
+	// HoldBatches returns when this node runs no batch across groups. It begins none until release.
+	HoldBatches func(ctx context.Context) (release func(), err error)
 
 	Ctx        context.Context // ends when the node stops
 	Background func(func())    // runs a goroutine that the node waits for

@@ -17,7 +17,8 @@ import (
 
 // The calls of a coordinator. Each takes a request.
 const (
-	methodProbe   = "backup.probe"   // answers with a Group that has only ID, Generation and Slots
+	methodProbe   = "backup.probe" // answers with a Group that has only ID, Generation and Slots
+	methodHold    = "backup.hold"
 	methodFreeze  = "backup.freeze"  // answers with a Group
 	methodConfirm = "backup.confirm" // answers how long writes were paused
 	methodRead    = "backup.read"    // answers with the next piece of the file; empty at its end
@@ -28,6 +29,7 @@ const (
 var methods = map[string]func(*leader, context.Context, request) ([]byte, error){
 	methodProbe: (*leader).probe, methodFreeze: (*leader).freeze, methodConfirm: (*leader).confirm,
 	methodRead: (*leader).read, methodRenew: (*leader).renew, methodDrop: (*leader).drop,
+	methodHold: (*leader).hold,
 }
 
 const (
@@ -43,6 +45,7 @@ const (
 var (
 	errTooMany = fmt.Errorf("it is sending %d other backups: wait for one to end", maxFreezes)
 	errGone    = errors.New("it no longer has its part of the backup")
+	errIntent  = errors.New("it waits for the outcome of a write across masters")
 )
 
 // request is the body of all calls.
@@ -57,8 +60,10 @@ type request struct {
 type leader struct {
 	dep Deps
 
-	mu      sync.Mutex // guards freezes
+	mu      sync.Mutex // guards what follows
 	freezes map[string]*freeze
+	holder  string // the attempt for which batches are held back; "": none
+	release func() // ends that hold; nil until it has begun
 }
 
 // freeze is a group's part of a backup. A goroutine owns the frozen state (keep).
@@ -116,10 +121,47 @@ func (l *leader) probe(ctx context.Context, r request) ([]byte, error) {
 	return json.Marshal(Group{ID: g.ID(), Generation: g.Generation(), Slots: g.Machine().Served()})
 }
 
+// hold keeps batches from beginning until the attempt is confirmed or dropped, or its limit passes.
+func (l *leader) hold(ctx context.Context, r request) ([]byte, error) {
+	l.mu.Lock()
+	taken := l.holder != ""
+	if !taken {
+		l.holder = r.ID
+	}
+	l.mu.Unlock()
+	if taken {
+		return nil, shardgroup.ErrStanding
+	}
+	release, err := l.dep.HoldBatches(ctx)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err != nil {
+		l.holder = ""
+		return nil, err
+	}
+	l.release = release
+	time.AfterFunc(r.Limit, func() { l.endHold(r.ID) })
+	return nil, nil
+}
+
+func (l *leader) endHold(id string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.holder == id && l.release != nil {
+		l.release()
+		l.holder, l.release = "", nil
+	}
+}
+
 func (l *leader) freeze(ctx context.Context, r request) ([]byte, error) {
 	g, err := l.leading(r.Group)
 	if err != nil {
 		return nil, err
+	}
+	settling, cancel := context.WithTimeout(ctx, r.Limit)
+	defer cancel()
+	if g.AwaitSettlement(settling, g.Machine().Intent()) != nil {
+		return nil, errIntent
 	}
 	stand, err := g.Stand(ctx, r.Limit)
 	if err != nil {
@@ -136,13 +178,16 @@ func (l *leader) freeze(ctx context.Context, r request) ([]byte, error) {
 	return json.Marshal(answer)
 }
 
-// add begins to keep a freeze, unless the coordinator has given up: its drop may have passed.
+// add begins to keep a freeze, unless it has an intent, or the coordinator has given up: its drop
+// may have passed.
 func (l *leader) add(ctx context.Context, id string, s *shardgroup.Stand, state *fsm.Frozen) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
+	case state.Intent() != nil:
+		return errIntent
 	case len(l.freezes) >= maxFreezes || l.freezes[id] != nil:
 		return errTooMany
 	}
@@ -200,6 +245,7 @@ func (l *leader) find(id string) (*freeze, error) {
 }
 
 func (l *leader) confirm(ctx context.Context, r request) ([]byte, error) {
+	l.endHold(r.ID)
 	f, err := l.find(r.ID)
 	if err == nil {
 		err = f.stand.EndAndProve(ctx)
@@ -242,6 +288,7 @@ func (l *leader) renew(_ context.Context, r request) ([]byte, error) {
 }
 
 func (l *leader) drop(_ context.Context, r request) ([]byte, error) {
+	l.endHold(r.ID)
 	if f, err := l.find(r.ID); err == nil {
 		f.drop()
 	}

@@ -40,6 +40,7 @@ type Job struct {
 type Coordinator struct {
 	dep   Deps
 	wake  chan struct{} // capacity 1
+	turn  chan struct{} // has a token while a batch runs, or during a Hold; capacity 1
 	tasks sync.WaitGroup
 
 	batches, ops, aborts atomic.Uint64
@@ -63,7 +64,7 @@ type Coordinator struct {
 // New returns a Coordinator. It does nothing until Run is called.
 func New(d Deps) *Coordinator {
 	return &Coordinator{dep: d, wake: make(chan struct{}, 1), waiters: newWaiters(d.Map),
-		slow: map[slotmap.GroupID]bool{}, heard: map[Group]bool{}}
+		turn: make(chan struct{}, 1), slow: map[slotmap.GroupID]bool{}, heard: map[Group]bool{}}
 }
 
 // Stats returns the counters.
@@ -91,13 +92,26 @@ func (c *Coordinator) note(f func()) {
 	}
 }
 
+// Hold returns when the running batch has ended. No other begins until release is called, which
+// must be soon, and only once.
+func (c *Coordinator) Hold(ctx context.Context) (release func(), err error) {
+	select {
+	case c.turn <- struct{}{}:
+		return func() { <-c.turn }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
 // Run runs batches until ctx ends.
 func (c *Coordinator) Run(ctx context.Context) {
 	defer c.tasks.Wait()
 	var jobs []*Job
 	for ctx.Err() == nil {
 		if jobs = c.gather(jobs); len(jobs) > 0 || c.waiters.due() {
+			c.turn <- struct{}{}
 			jobs = c.runBatch(ctx, jobs)
+			<-c.turn
 			continue
 		}
 		select {

@@ -29,6 +29,11 @@ func (p *Proxy) openCoordinator() {
 	p.handlers.Store(callOutcome, handler(serveOutcome))
 }
 
+// HoldBatches is cross.Coordinator.Hold.
+func (p *Proxy) HoldBatches(ctx context.Context) (release func(), err error) {
+	return p.coordinator.Hold(ctx)
+}
+
 // anchor returns this node's end of its link to itself, if it leads a group.
 func (p *Proxy) anchor(group slotmap.GroupID) cross.Anchor {
 	p.mu.Lock()
@@ -109,7 +114,7 @@ func (p *Proxy) watchIntents() {
 }
 
 // outcome asks the anchor of a batch whether it has committed it with a group. An anchor that has
-// left the cluster has settled its batches, unless it was lost.
+// left the cluster has settled its batches (shardgroup/last_slots.go), unless it was lost.
 func (p *Proxy) outcome(ctx context.Context, with slotmap.GroupID, b fsm.Batch) (bool, error) {
 	fence := p.dep.Map().Fence // read first, so that Call's map is no older
 	answer, err := p.Call(ctx, b.Anchor, callOutcome,

@@ -22,7 +22,8 @@ func (n *Node) newBackups() *backup.Service {
 			err := n.admin.RefreshMap(ctx)
 			return n.topology.Map(), err
 		},
-		Ctx: n.Ctx, Background: n.Background, Logger: n.Log,
+		HoldBatches: n.proxy.HoldBatches,
+		Ctx:         n.Ctx, Background: n.Background, Logger: n.Log,
 	})
 	s.Handle(n.Bus)
 	return s

@@ -91,7 +91,8 @@ func (w *writer) mustBackUp(t *testing.T, c *sim.Cluster, host int, args ...stri
 // begun is a backup that can be read.
 type begun struct {
 	backup.Moment
-	conn *client.Conn
+	conn   *client.Conn
+	values []string // of all keys, once they are read
 }
 
 func begin(c *sim.Cluster, host int, args ...string) (*begun, error) {
@@ -141,7 +142,7 @@ func (b *begun) keys(t *testing.T) (map[string]int64, error) {
 			t.Errorf("the file of %s: %v", g.Leader, err)
 		}
 		maps.Copy(all, found.keys)
-		slots = append(slots, g.Slots...)
+		slots, b.values = append(slots, g.Slots...), append(b.values, found.values...)
 	}
 	count := 0
 	for _, r := range slots {
@@ -155,13 +156,13 @@ func (b *begun) keys(t *testing.T) (map[string]int64, error) {
 
 // fileKeys is an rdb.Handler that refuses all but the keys of some slots.
 type fileKeys struct {
-	slots []slotmap.Range
-	keys  map[string]int64
+	slots  []slotmap.Range
+	keys   map[string]int64
+	values []string
 }
 
 func (*fileKeys) Aux(name, _ []byte) error         { return fmt.Errorf("a field %q", name) }
 func (*fileKeys) ResizeDB(int, int64, int64) error { return nil }
-func (*fileKeys) Element(rdb.Element) error        { return nil }
 func (*fileKeys) EndKey() error                    { return nil }
 
 func (f *fileKeys) BeginKey(k rdb.Key) error {
@@ -169,5 +170,10 @@ func (f *fileKeys) BeginKey(k rdb.Key) error {
 		return fmt.Errorf("the key %q is of another group's slot", k.Name)
 	}
 	f.keys[fmt.Sprintf("%d/%s", k.DB, k.Name)] = k.ExpireMs
+	return nil
+}
+
+func (f *fileKeys) Element(e rdb.Element) error {
+	f.values = append(f.values, string(e.A))
 	return nil
 }
