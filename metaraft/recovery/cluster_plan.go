@@ -231,7 +231,7 @@ func (p *planning) readMaps(ctx context.Context) error {
 	p.committed, p.latest = r.Map, latest
 	loss := "later changes, also of users, may be lost"
 	if len(p.survey.Lost) == 0 {
-		loss = "nothing is lost"
+		loss = nothingLost
 	}
 	p.metaLine = fmt.Sprintf("metadata: from %s, entry %d; %s",
 		from.ID, logs[best].Last.Index, loss)
@@ -308,7 +308,7 @@ func (p *planning) readGroups(ctx context.Context) error {
 		case state.log != nil:
 			p.survey.Logs[g.ID] = state.log
 			p.groupLines[g.ID] = []string{
-				fmt.Sprintf("master %s has a majority; nothing is lost", state.master)}
+				fmt.Sprintf("master %s has a majority; %s", state.master, nothingLost)}
 			continue
 		case origin != nil:
 			seeded, p.origins = append(seeded, g), append(p.origins, origin)
@@ -376,7 +376,7 @@ func (p *planning) lines(first *slotmap.Map, released []slotmap.Range) []string 
 	if len(p.survey.Lost) > 0 {
 		head += fmt.Sprintf("; %s can return only empty", joinIDs(p.survey.Lost))
 	}
-	lines := []string{head, p.metaLine}
+	var lines []string
 	for _, g := range first.Groups() {
 		slots := first.Ranges(g.ID)
 		if slices.Contains(p.survey.Gone, g.ID) {
@@ -389,7 +389,8 @@ func (p *planning) lines(first *slotmap.Map, released []slotmap.Range) []string 
 			lines = append(lines, name+": "+line)
 		}
 	}
-	return append(lines, p.slotLines(first, released)...)
+	return slices.Concat([]string{head, p.metaLine}, lines, p.slotLines(first, released),
+		batchLines(p.committed, lines))
 }
 
 // slotLines says what becomes of the slots that were moving.

@@ -156,6 +156,7 @@ func (r *Group) build(ctx context.Context, p *groupPlan, m *slotmap.Map) error {
 	for _, line := range seed.Lines {
 		p.lines = append(p.lines, slotsOf(m, g)+": "+line)
 	}
+	p.lines = append(p.lines, batchLines(m, seed.Lines)...)
 	p.written.Store(true)
 	return nil
 }

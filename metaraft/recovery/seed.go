@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
@@ -139,7 +140,7 @@ func (seed *Seed) load(
 	loss := "later writes may be lost"
 	if best == all[0] && len(givenUp) == 0 && best.Store.Generation == seed.Generation &&
 		isMajority(peers, voters) {
-		loss = "nothing is lost"
+		loss = nothingLost
 	}
 	if g.Seed != "" && best.Store.Generation < g.Generation { // it has yet to be set aside
 		seed.Lossy, loss = true, "that is from before the last recovery; "+loss
@@ -182,6 +183,20 @@ func (seed *Seed) apply(
 	}
 	seed.Seed, err = shardgroup.LoadSeed(ctx, scratch, seed.seeds.dep.Table, leftOut)
 	return givenUp, err
+}
+
+// nothingLost ends a plan's line about a log that has all acknowledged entries.
+const nothingLost = "nothing is lost"
+
+// batchLines returns what a plan says about batches across groups, given its lines about groups. A
+// batch is torn if its decision is lost, or an intent, while another group has run its writes.
+func batchLines(m *slotmap.Map, groupLines []string) []string {
+	loses := func(line string) bool { return !strings.HasSuffix(line, nothingLost) }
+	if m.Count(m.Anchor()) == m.Assigned() || !slices.ContainsFunc(groupLines, loses) {
+		return nil
+	}
+	return []string{"across masters: commands, transactions and scripts in lost entries may be " +
+		"partly applied"}
 }
 
 // isMajority reports whether a majority of the voters have whole logs among these.
