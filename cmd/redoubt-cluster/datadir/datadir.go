@@ -7,6 +7,7 @@
 //     what any other store of that generation, such as a witness's, has beyond it. The result is
 //     written to an RDB file (group.go). Logs of format 1 hold whole scripts (format1.go).
 //  3. The groups' gates and the map decide from which file each slot is taken (slots.go).
+//  4. A group that has an intent gets the batch's outcome from its anchor's log (intents.go).
 //
 // Unless the operator asks for a salvage, Read fails where acknowledged writes may be missing: a
 // second import could not mend what a first one has loaded stale. That includes all stores that
@@ -101,6 +102,9 @@ func Read(ctx context.Context, paths []string, o Options) (*Cluster, error) {
 	}
 	c := &Cluster{}
 	if c.Groups, err = r.settle(groups); err != nil {
+		return nil, err
+	}
+	if err := r.settleIntents(groups); err != nil {
 		return nil, err
 	}
 	if c.Notes = r.notes; r.m != nil {

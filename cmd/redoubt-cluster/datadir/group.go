@@ -26,6 +26,9 @@ type replayed struct {
 	id     slotmap.GroupID
 	claims [slotmap.SlotCount]claim
 	gap    string // why it may lack acknowledged writes; "": it has all
+
+	intent    *fsm.Intent // whose writes the file lacks, or nil
+	committed []fsm.Commitment
 }
 
 // member is an open copy of a store.
@@ -71,6 +74,7 @@ func (r *reader) readGroup(id slotmap.GroupID, stores []storeAt) (*replayed, err
 		File: filepath.Join(r.Scratch, string(id)+".rdb"), Source: base.dir.Path(),
 		Entry: machine.Applied(),
 	}}
+	g.intent, g.committed = machine.Intent(), machine.Commitments()
 	return g, writeRDB(g.File, machine)
 }
 
