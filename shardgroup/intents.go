@@ -3,6 +3,7 @@ package shardgroup
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/resp"
@@ -197,17 +198,18 @@ func (b *base) AwaitSettlement(ctx context.Context, intent *fsm.Intent) error {
 }
 
 // lockBetweenBatches takes the stateLock, if possible at a moment without an intent: under load the
-// same slots may be pending most of the time.
+// same slots may be pending most of the time. It awaits the settlement with the lock, or the next
+// part would often come first. Scripts wait meanwhile, so it does not wait for an old intent.
 func (p *proposer) lockBetweenBatches(ctx context.Context) (locked bool) {
-	ctx, cancel := context.WithTimeout(ctx, loopInterval)
-	defer cancel()
-	for p.stateLock.lockWithin(p.opt.RequestTimeout) {
-		intent := p.Machine().Intent()
-		if intent == nil || ctx.Err() != nil {
-			return true
-		}
-		p.stateLock.unlock()
+	if !p.stateLock.lockWithin(p.opt.RequestTimeout) {
+		return false
+	}
+	machine := p.Machine()
+	if intent := machine.Intent(); intent != nil {
+		age := time.Duration(machine.Now()-intent.Time()) * time.Millisecond
+		ctx, cancel := context.WithTimeout(ctx, loopInterval-age)
+		defer cancel()
 		_ = p.AwaitSettlement(ctx, intent) // if it lasts, the other slots' gates change
 	}
-	return false
+	return true
 }
