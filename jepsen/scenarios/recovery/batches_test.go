@@ -16,7 +16,7 @@ func othersOf(c *sim.Cluster, master int) []int {
 }
 
 // The anchor loses its majority while another master has an intent. Only the pending slot waits.
-// The recovery frees it: the batch is in both groups if the survivor has the decision, else in none.
+// The recovery frees it. The batch is in both groups or, if the decision is lost, in none.
 func TestRecoveredAnchorFreesPendingSlots(t *testing.T) {
 	for name, want := range map[string]string{"decision kept": "new", "decision lost": "old"} {
 		t.Run(name, func(t *testing.T) {
