@@ -125,6 +125,7 @@ type Step struct {
 	Token  int    `json:"token,omitempty"` // that Lock has given, or that Fence writes
 
 	Move      bool `json:"move,omitempty"`      // this Pop puts what it takes into another list
+	Beside    bool `json:"beside,omitempty"`    // this Pop waits for an empty list too
 	ByReplica bool `json:"byReplica,omitempty"` // a replica has answered this read
 	Sharded   bool `json:"sharded,omitempty"`   // SPUBLISH or SSUBSCRIBE
 }

@@ -42,7 +42,8 @@ func shortParts(note io.Writer) (parts []part) {
 	parts = append(parts, part{"nothing is lost, whatever happens to the nodes: " +
 		strings.Join(faults, ", "), []string{"test", "-faults", strings.Join(faults, ",")}},
 		part{"nor is a write lost or repeated on the standalone ports: " + standaloneFaults,
-			[]string{"test", "-faults", standaloneFaults, "-standalone", "-clients", "6"}})
+			[]string{"test", "-faults", standaloneFaults, "-standalone", "-clients", "6",
+				"-workload", strings.Join(workload.Usual(), ",") + ",script,multikey"}})
 	if proc.TryNetwork() == nil { // a Redis Cluster needs one
 		parts = append(parts,
 			part{"Redis Cluster loses writes, Redoubt does not", []string{"demo"}})

@@ -1,7 +1,11 @@
 package runner
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/check"
@@ -23,6 +27,26 @@ func standalonePorts(c *proc.Cluster) *workload.Standalone {
 		addrs = append(addrs, c.StandaloneAddr(i))
 	}
 	return workload.NewStandalone(proc.Dial, addrs, standaloneTimeout)
+}
+
+// errNoBatch is returned when a run was to go across masters and has not.
+var errNoBatch = errors.New("no batch across masters was committed")
+
+// awaitBatch waits until some node has counted a batch, if a workload goes across masters. A node
+// that has just started has counted none yet.
+func awaitBatch(ctx context.Context, c *proc.Cluster, all []*workload.History) error {
+	across := slices.ContainsFunc(all, func(h *workload.History) bool { return h.Workload.Across() })
+	if across && staysFalse(ctx, settleTimeout, func() bool {
+		for i := range c.Len() {
+			if n, _ := strconv.Atoi(c.Info(i, "cross_batches", "INFO", "everything")); n > 0 {
+				return true
+			}
+		}
+		return false
+	}) {
+		return errNoBatch
+	}
+	return nil
 }
 
 // redirections finds the errors that a standalone port must never give.

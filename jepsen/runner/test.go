@@ -235,7 +235,7 @@ func load(
 		err = s.awaitProgress(working, histories, m)
 	}
 	if err == nil {
-		err = d.allRun()
+		err = errors.Join(awaitBatch(working, d.cluster, histories), d.allRun())
 	}
 	if errors.Is(context.Cause(working), errFound) {
 		err = errFound

@@ -38,6 +38,15 @@ func (l *Losses) Cover(key string, at time.Time) bool {
 	return l.coverSlot(slotmap.KeySlot([]byte(key)), at)
 }
 
+// CoverAny is Cover for any key at all.
+func (l *Losses) CoverAny(at time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.all, func(one *loss) bool {
+		return len(one.slots) > 0 && (one.until.IsZero() || !at.After(one.until))
+	})
+}
+
 func (l *Losses) coverSlot(slot uint16, at time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -30,6 +30,15 @@ func (c *Cluster) OpenStandalone(i int, timeout time.Duration) (*client.Conn, er
 	return client.Open(context.Background(), c.Dial, c.StandaloneAddr(i), timeout)
 }
 
+// Batches returns how many batches across groups the running nodes have brought to their end.
+func (c *Cluster) Batches() (sum int) {
+	for _, h := range c.Running() {
+		n, _ := strconv.Atoi(c.Info(h, "cross_batches", "INFO", "everything"))
+		sum += n
+	}
+	return sum
+}
+
 // Tunnels returns the connections over which one host forwards commands to another.
 func (c *Cluster) Tunnels(proxy, leader int) []memnet.Conn {
 	return c.Net.Dialed(c.Name(proxy), c.Name(leader), func(first []byte) bool {

@@ -15,8 +15,9 @@ import (
 )
 
 // onLists is a script that appends a value to each of its keys, or reads it where the value is 0.
+// The keys follow the values, so that they need not be declared.
 const onLists = `local all = {}
-for i, key in ipairs(KEYS) do
+for i, key in ipairs({unpack(ARGV, #ARGV / 2 + 1)}) do
   if ARGV[i] == '0' then all[i] = redis.call('LRANGE', key, 0, -1)
   else all[i] = redis.call('RPUSH', key, ARGV[i]) end
 end
@@ -68,6 +69,7 @@ const (
 	tokensSuffix = ":tokens" // the counter of a lock's tokens
 	fencedSuffix = ":fenced" // the register that a lock guards
 	movedSuffix  = ":moved"  // the list that values of a queue are moved to
+	emptySuffix  = ":empty"  // a list that nobody pushes to
 	listSuffix   = ":list"   // the list of a talk
 )
 
@@ -79,12 +81,16 @@ const consumers = "consumers"
 const popWait = 300
 
 // numberedKeys returns the keys of the accounts of a bank, or of registers that are used together.
+// The first two always share their slot.
 func numberedKeys(key string) (keys []string) {
 	for i := range check.Together {
-		keys = append(keys, fmt.Sprintf("%s:%d", key, i))
+		keys = append(keys, fmt.Sprintf("%s:%d", elsewhere(key, max(0, i-1)), i))
 	}
 	return keys
 }
+
+// movedKey returns the list that the values of a queue are moved to.
+func movedKey(key string) string { return elsewhere(key, 1) + movedSuffix }
 
 // twoKeys returns the two numbered keys that a step names in its Values.
 func twoKeys(s check.Step) []string {
@@ -126,11 +132,14 @@ func command(s check.Step) []string {
 	case check.Pop:
 		wait := fmt.Sprint(float64(s.Millis) / 1000)
 		if s.Move {
-			return []string{"BLMOVE", s.Key, s.Key + movedSuffix, "LEFT", "RIGHT", wait}
+			return []string{"BLMOVE", s.Key, movedKey(s.Key), "LEFT", "RIGHT", wait}
+		}
+		if s.Beside {
+			return []string{"BLPOP", elsewhere(s.Key, 2) + emptySuffix, s.Key, wait}
 		}
 		return []string{"BLPOP", s.Key, wait}
 	case check.Moved:
-		return []string{"LRANGE", s.Key + movedSuffix, "0", "-1"}
+		return []string{"LRANGE", movedKey(s.Key), "0", "-1"}
 	case check.Enter:
 		return []string{"XADD", s.Key, "*", "v", value}
 	case check.Take:
@@ -291,14 +300,18 @@ func inTransaction(ctx context.Context, c *client.Cluster, steps []check.Step) c
 	return c.Transaction(ctx, commands...)
 }
 
-// inScript is for steps on lists.
+// inScript is for steps on lists. Across slots it declares none of its keys, some, or all.
 func inScript(ctx context.Context, c *client.Cluster, steps []check.Step) client.Reply {
 	var keys, values []string
 	for _, s := range steps {
 		keys, values = append(keys, s.Key), append(values, strconv.Itoa(s.Value))
 	}
-	return c.Do(ctx, slices.Concat([]string{"EVAL", onLists, strconv.Itoa(len(keys))}, keys,
-		values)...)
+	declared := keys
+	if spans(steps) {
+		declared = keys[:steps[0].Value%(len(keys)+1)]
+	}
+	return c.Do(ctx, slices.Concat([]string{"EVAL", onLists, strconv.Itoa(len(declared))}, declared,
+		values, keys)...)
 }
 
 // do runs the steps of an operation as one command, or as one transaction, and completes them.

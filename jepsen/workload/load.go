@@ -58,6 +58,9 @@ const refusedPause = 20 * time.Millisecond
 func NewHistory(w *Workload, o Options) *History {
 	if w != nil {
 		o.Timeout = max(o.Timeout, 2*time.Duration(w.wait)*time.Millisecond)
+		if w.crosses && o.Standalone != nil {
+			w.spread()
+		}
 	}
 	return &History{Workload: w, Options: o, open: make(map[int]check.Op)}
 }
@@ -101,7 +104,7 @@ func (h *History) client(ctx context.Context, id int) {
 		think = steady(time.Duration(h.Clients) * time.Second / time.Duration(h.Rate))
 	}
 	for think(r, ctx.Done()) {
-		steps, node := h.Workload.Next(r), ""
+		steps, node := h.Workload.Next(r, h.isPlain(id)), ""
 		if h.Replicas && !h.isPlain(id) && len(steps) == 1 && !steps[0].Writes() && r.IntN(3) == 0 {
 			node = h.Addrs[r.IntN(len(h.Addrs))]
 		}
@@ -111,8 +114,14 @@ func (h *History) client(ctx context.Context, id int) {
 	}
 }
 
-// isPlain reports whether a client uses the standalone ports. Those that read in the end do not.
-func (h *History) isPlain(id int) bool { return h.Standalone != nil && id < h.Clients && id%2 == 0 }
+// isPlain reports whether a client uses the standalone ports. Those that read in the end do so
+// only if they have to.
+func (h *History) isPlain(id int) bool {
+	if id >= h.Clients {
+		return h.Workload.readsAcross()
+	}
+	return h.Standalone != nil && id%2 == 0
+}
 
 // operateAndFollow runs an operation and those that follow from it, and reports whether all were
 // done.
@@ -238,6 +247,9 @@ func each[T any](ctx context.Context, h *History, all []T,
 	for id := range h.Clients {
 		clients.Go(func() {
 			c := client.NewCluster(h.Dial, h.Addrs, h.Timeout)
+			if h.isPlain(h.Clients + id) {
+				c = client.NewCluster(h.Standalone.dial, h.Standalone.Addrs, h.Timeout)
+			}
 			defer c.Close()
 			for one := range work {
 				for do(c, id, one) != client.Done {

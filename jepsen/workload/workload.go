@@ -20,6 +20,7 @@ type Workload struct {
 	Name string
 	kind
 	prefix string // of all keys
+	across bool   // see across.go
 
 	mu   sync.Mutex // guards what follows
 	keys [][]*key   // the present ones, by hash tag
@@ -44,6 +45,7 @@ type kind struct {
 	wait      int          // for how many milliseconds a pop waits, if not for popWait
 	rare      bool         // is played only if it is asked for
 	allTags   bool         // each step has a hash tag of its own
+	crosses   bool         // goes across masters on standalone ports
 	bounded   bool         // a key is given up when check.MaxUnknown writes have no known outcome
 	together  sender       // of several steps; nil: between MULTI and EXEC
 }
@@ -55,7 +57,7 @@ type key struct {
 }
 
 // Tags is how many hash tags keys have, and so how many slots are used. A transaction stays in
-// one.
+// one, except on standalone ports.
 const Tags = 6
 
 // One in pastReads reads is of any key that there ever was, in the workloads that read past keys.
@@ -74,7 +76,7 @@ func Tag(i int) string { return fmt.Sprintf("{%d}", i) }
 func kinds() map[string]kind {
 	return map[string]kind{
 		"append": { // transactions that append to lists and read them
-			steps: 4, keysPer: 2,
+			steps: 4, keysPer: 2, crosses: true,
 			write: []check.Verb{check.Append}, read: check.List, readShare: 0.5, perKey: 64,
 		},
 		"register": { // values that are written, read, swapped and deleted
@@ -84,16 +86,16 @@ func kinds() map[string]kind {
 			read: check.Get, readShare: 0.5, perKey: 64,
 		},
 		"values": { // transactions that write values and read them
-			steps: 4, keysPer: 2,
+			steps: 4, keysPer: 2, crosses: true,
 			write: []check.Verb{check.Write}, read: check.Get, readShare: 0.5, perKey: 64,
 		},
 		"script": { // scripts that append to lists and read them
-			steps: 4, keysPer: 2,
+			steps: 4, keysPer: 2, crosses: true,
 			write: []check.Verb{check.Append}, read: check.List, readShare: 0.5, perKey: 64,
 			together: inScript, rare: true,
 		},
 		"multikey": { // values that are written, renamed and deleted together
-			steps: 1, keysPer: 1,
+			steps: 1, keysPer: 1, crosses: true,
 			write: []check.Verb{check.WriteTwo, check.WriteTwo, check.Rename, check.DeleteTwo},
 			read:  check.GetAll, readShare: 0.5, perKey: 64, bounded: true, rare: true,
 		},
@@ -115,7 +117,7 @@ func kinds() map[string]kind {
 			write: []check.Verb{check.Incr}, read: check.Count, readShare: 0.2, perKey: 256,
 		},
 		"queue": { // lists whose clients wait for elements
-			steps: 1, keysPer: 1,
+			steps: 1, keysPer: 1, crosses: true,
 			write: []check.Verb{check.Push, check.Pop}, perKey: 128,
 			last: []check.Verb{check.Rest, check.Moved},
 		},
@@ -130,7 +132,7 @@ func kinds() map[string]kind {
 			last: []check.Verb{check.Left, check.Pending},
 		},
 		"bank": { // transfers between accounts, by MULTI and by WATCH
-			steps: 1, keysPer: 1,
+			steps: 1, keysPer: 1, crosses: true,
 			write: []check.Verb{check.Transfer, check.Exchange}, read: check.Balances,
 			readShare: 0.4, perKey: 256,
 		},
@@ -181,35 +183,44 @@ func New(name, prefix string) (*Workload, error) {
 		return nil, fmt.Errorf("there is no workload %q; there are %s", name,
 			strings.Join(Names(), ", "))
 	}
-	w := &Workload{Name: name, kind: k, prefix: prefix, keys: make([][]*key, Tags)}
-	w.unknown = make(map[string]int)
+	w := &Workload{Name: name, kind: k, prefix: prefix, unknown: make(map[string]int)}
+	w.begin()
+	return w, nil
+}
+
+// begin makes the first keys.
+func (w *Workload) begin() {
+	w.keys, w.all = make([][]*key, Tags), nil
 	for tag := range w.keys {
-		for range k.keysPer {
+		for range w.keysPer {
 			w.keys[tag] = append(w.keys[tag], w.fresh(tag))
 		}
 	}
-	return w, nil
 }
 
 // fresh makes the next key of a hash tag.
 func (w *Workload) fresh(tag int) *key {
 	name := fmt.Sprintf("%s%s:%s:%d", w.prefix, w.Name, Tag(tag), len(w.all)+1)
+	if w.across {
+		name += acrossSuffix
+	}
 	w.all = append(w.all, name)
 	return &key{name: name}
 }
 
-// Next returns the steps of an operation.
-func (w *Workload) Next(r *rand.Rand) (steps []check.Step) {
+// Next returns the steps of an operation. plain says that it is for a standalone port.
+func (w *Workload) Next(r *rand.Rand, plain bool) (steps []check.Step) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	across, oneSlot := w.across && plain, w.across && !plain
 	tag := r.IntN(Tags)
 	for range 1 + r.IntN(w.steps) {
-		if w.allTags {
+		if w.allTags || across {
 			tag = r.IntN(Tags)
 		}
 		i := r.IntN(w.keysPer)
 		k := w.keys[tag][i]
-		if r.Float64() < w.readShare {
+		if r.Float64() < w.readShare && (plain || !w.readsAcross()) {
 			name := k.name
 			if w.past && r.IntN(pastReads) == 0 {
 				name = w.all[r.IntN(len(w.all))]
@@ -224,7 +235,11 @@ func (w *Workload) Next(r *rand.Rand) (steps []check.Step) {
 		s := k.change(w.write[r.IntN(len(w.write))], r)
 		if s.Do == check.Pop {
 			s.Millis = max(popWait, w.wait)
-			s.Move = slices.Contains(w.last, check.Moved) && r.IntN(2) == 0
+			s.Move = slices.Contains(w.last, check.Moved) && r.IntN(2) == 0 && !oneSlot
+			s.Beside = across && !s.Move
+		}
+		if oneSlot && s.Values != nil { // the first two numbered keys share their slot
+			s.Values = r.Perm(2)
 		}
 		steps = append(steps, s)
 		if w.bounded {
@@ -322,7 +337,7 @@ func (w *Workload) Keys() (keys []string) {
 		case check.Transfer, check.WriteTwo:
 			keys = append(keys, numberedKeys(name)...)
 		case check.Push:
-			keys = append(keys, name, name+movedSuffix)
+			keys = append(keys, name, movedKey(name))
 		case check.Lock:
 			keys = append(keys, name, name+tokensSuffix, name+fencedSuffix)
 		case check.Talk:

@@ -16,14 +16,14 @@ func TestUnknownOutcomesAreBounded(t *testing.T) {
 	}
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 100 {
-		w.noteKnown(w.Next(r)[0])
+		w.noteKnown(w.Next(r, false)[0])
 	}
 	if len(w.all) != Tags {
 		t.Errorf("keys were given up though all had answers: %q", w.all)
 	}
 	unknown := make(map[string]int)
 	for range 1000 {
-		s := w.Next(r)[0]
+		s := w.Next(r, false)[0]
 		if !s.Writes() {
 			continue
 		}

@@ -26,6 +26,10 @@ const maxSkipped = 10000
 // may keep its cluster down most of the time, so it holds for defaultRuns or more together.
 const leastRate = 5
 
+// leastWithPorts is how many schedules with standalone ports must have a batch among them. Some
+// have one master, or end with a new coordinator.
+const leastWithPorts = 8
+
 var (
 	virtualFlag = flag.Duration("virtual", 0, "play random schedules for so much virtual time")
 	realFlag    = flag.Duration("real", 0, "play random schedules for so much real time")
@@ -60,6 +64,9 @@ func TestRandomSchedules(t *testing.T) {
 	if c.sum.schedules >= defaultRuns && c.only == nil &&
 		float64(c.sum.operations) < leastRate*c.sum.virtual.Seconds() {
 		t.Errorf("fewer than %d operations a second were done: that shows nothing", leastRate)
+	}
+	if ports := c.sum.standalone; ports["schedules"] >= leastWithPorts && ports["batches"] == 0 {
+		t.Error("no batch across masters was committed: that shows nothing")
 	}
 }
 

@@ -274,7 +274,7 @@ func (r *run) checkHistory(t *testing.T) {
 	r.sum.add(totals{hits: r.n.hits, work: done, recovered: r.n.recovered})
 	if p := r.n.proxies; p != nil {
 		r.sum.add(totals{standalone: map[string]int{"schedules": 1, "errors after the time-out": p.late,
-			"excused INDETERMINATE": p.excused}})
+			"excused INDETERMINATE": p.excused, "batches": p.batches}})
 	}
 }
 

@@ -31,7 +31,8 @@ const (
 	toldLag = 5 * time.Second
 )
 
-// standalonePorts opens them in some schedules, and adds the faults of tunnels.
+// standalonePorts opens them in some schedules. It adds the faults of tunnels, and two more
+// workloads, which go across masters.
 func (c *chance) standalonePorts(length time.Duration) {
 	c.drawFrom(streamStandalone)
 	if !c.one(3) {
@@ -47,6 +48,14 @@ func (c *chance) standalonePorts(length time.Duration) {
 		c.add(at, KindTunnels, c.some(1+c.IntN(c.Hosts)), c.everybody(false),
 			[]time.Duration{0, c.between(1, 100), c.between(100, 4000)}[c.IntN(3)])
 		c.burst(at)
+	}
+	names := slices.DeleteFunc(workload.Crossing(), func(name string) bool {
+		return slices.ContainsFunc(c.Steps, func(st Step) bool {
+			return st.Kind == KindWork && st.What == name
+		})
+	})
+	for _, i := range c.Perm(len(names))[:workloadsPerSchedule] {
+		c.Steps = append(c.Steps, Step{Kind: KindWork, What: names[i]})
 	}
 }
 
@@ -68,6 +77,7 @@ type proxies struct {
 	recovery  time.Time    // when one was last under way
 	late      int          // errors that came after the time-out
 	excused   int          // and before it
+	batches   int          // across masters, as the nodes that run in the end have counted them
 }
 
 // newProxies returns nil if the schedule has no standalone ports.
@@ -181,5 +191,6 @@ func (n *Nemesis) closeProxies() {
 	if n.proxies != nil {
 		n.checkProxies()
 		n.proxies.Close()
+		n.proxies.batches = n.c.Batches()
 	}
 }

@@ -109,14 +109,17 @@ func (w *Work) ReadBack() error {
 func (w *Work) Judge() (wrong []string, done map[string]int) {
 	done = make(map[string]int)
 	for _, h := range w.histories {
-		ops := w.judged(h)
+		ops, name := w.judged(h), h.Workload.Name
+		if h.Workload.Across() {
+			name += " across"
+		}
 		for _, f := range append(check.All(ops), h.Wrong()...) {
 			wrong = append(wrong, fmt.Sprintf("workload %s, %s (%s): %s", h.Workload.Name, f.Kind,
 				f.Name, strings.Join(append([]string{f.Text}, f.Cycle...), "\n")))
 		}
 		for _, o := range ops {
 			if o.Outcome == client.Done {
-				done[h.Workload.Name]++
+				done[name]++
 			}
 		}
 	}
@@ -133,9 +136,12 @@ func (w *Work) Print(to io.Writer) {
 }
 
 // judged returns the operations of a history, but for those on slots of which a recovery may have
-// lost something. All keys of an operation have the same slot. Published messages are not stored,
-// so a recovery excuses nothing about them.
+// lost something. Published messages are not stored, so a recovery excuses nothing about them. The
+// lost entries of any group may have decided operations across masters.
 func (w *Work) judged(h *workload.History) []check.Op {
+	if h.Workload.Across() && w.cluster.Losses.CoverAny(h.Began) {
+		return nil
+	}
 	return slices.DeleteFunc(h.Ops(), func(o check.Op) bool {
 		s := o.Steps[0]
 		return s.Do != check.Publish && s.Do != check.Hear && w.cluster.Losses.Cover(s.Key, h.Began)
