@@ -19,7 +19,8 @@ var leaves = []string{"slotmap", "resp", "resp/processors", "jepsen/differential
 	"jepsen/scenarios/backup", "jepsen/ports", "jepsen/live", "jepsen/model", anywhere,
 	"jepsen/scenarios/data", "jepsen/scenarios/failover", "jepsen/scenarios/membership",
 	"jepsen/scenarios/network", "jepsen/scenarios/recovery", "jepsen/scenarios/security",
-	"jepsen/scenarios/slots", "jepsen/scenarios/standalone", "jepsen/scenarios/storage"}
+	"jepsen/scenarios/slots", "jepsen/scenarios/standalone", "jepsen/scenarios/storage",
+	"jepsen/scenarios/cross"}
 
 // anywhere is a leaf that every package may import: it stands in for append and copy.
 const anywhere = "resp/long"
