@@ -83,7 +83,7 @@ func oneCommand(t *testing.T, server string) {
 	run("up", "Forming a cluster of 3 masters with 1 replica each",
 		"redis-cli -c -p "+strconv.Itoa(base), "http://"+ports.Local(base+ports.UpHTTP),
 		"redis://"+ports.Local(base+ports.Standalone), ports.Local(base+ports.Sentinel),
-		"job queues need one master", fmt.Sprintf("down -port %d -dir %s", base, data))
+		fmt.Sprintf("down -port %d -dir %s", base, data))
 	cli(t, c, []string{"--cluster", "check", ports.Local(base + 5)},
 		agreed, covered, "1 additional replica(s)")
 	for _, key := range []string{"a", "b", "c"} {

@@ -241,10 +241,6 @@ func (c *Cluster) printWays(ctx context.Context) {
 	fmt.Printf("\nThe cluster is ok: %s, data in %s\n", portList(c.ports), c.dir)
 	if p := port(c.standaloneDirective()); p != "" {
 		fmt.Printf("  any client  redis%s://%s:%s, or redis-cli %s-p %s\n", secure, host, p, ask, p)
-		all, _ := c.members(ctx)
-		if len(slices.DeleteFunc(all, func(m access.Member) bool { return len(m.Slots) == 0 })) > 1 {
-			fmt.Println("              job queues need one master: -masters 1 -replicas 2, in a new -dir")
-		}
 	}
 	if p := port("sentinel-port"); p != "" {
 		fmt.Printf("  Sentinel    %s:%s, with the master name mymaster\n", host, p)
