@@ -239,6 +239,15 @@ groups:
             Masters lose their majority with writes under way. Look at disks and network.
           runbook_url: https://github.com/redoubtdb/redoubt/blob/main/docs/runbook.md#nodes-do-not-reach-each-other
 
+      - alert: RedoubtSlotsPending
+        expr: redoubt_finding{code="slots-pending"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Slots of {{ $labels.instance }} wait for a batch across masters"
+          description: redoubt-cluster status names the group that has to answer.
+          runbook_url: https://github.com/redoubtdb/redoubt/blob/main/docs/runbook.md#a-majority-is-lost
+
       - alert: RedoubtMigrationStuck
         expr: max by (job) (redoubt_finding{code="migration-stuck"}) == 1
         for: 10m

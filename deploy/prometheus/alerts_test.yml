@@ -359,6 +359,8 @@ tests:
         values: 1x80
       - series: 'redoubt_finding{job="redoubt",instance="a",code="snapshot-failed"}'
         values: 1x80
+      - series: 'redoubt_finding{job="redoubt",instance="a",code="slots-pending"}'
+        values: 0x40 1x40
     promql_expr_test:
       - expr: *firing
         eval_time: 5m
@@ -368,4 +370,5 @@ tests:
         exp_samples:
           - {labels: '{alertname="RedoubtStoresSetAside"}', value: 1}
           - {labels: '{alertname="RedoubtMigrationStuck"}', value: 1}
+          - {labels: '{alertname="RedoubtSlotsPending"}', value: 1}
           - {labels: '{alertname="RedoubtNeedsAttention"}', value: 2}

@@ -40,6 +40,10 @@ func (p page) String() string {
 		show.Plain(p.Summary))
 	p.writeTable(&b)
 	fmt.Fprintf(&b, "\n%s\n", p.metadata())
+	if a := p.Across; a != (health.Across{}) {
+		fmt.Fprintf(&b, "Across masters: batches %d, aborts %d, slots that wait %d\n", a.Batches,
+			a.Aborts, a.PendingSlots)
+	}
 	for _, m := range p.Migrations {
 		fmt.Fprintln(&b, show.Plain(p.migration(m)))
 	}

@@ -30,6 +30,7 @@ func someSurvey() *health.Survey {
 			{ID: "two", SlotCount: 384, Voters: 1, Members: []health.Member{{Node: "c", Lag: -1}}},
 		},
 		Metadata: health.Group{Leader: "b", Voters: 3, VotersUp: 2},
+		Across:   health.Across{Batches: 70, Aborts: 1, PendingSlots: 2},
 		Migrations: []health.Migration{{From: "two", To: "one", Keys: 1, TotalKeys: 9,
 			Slots: []slotmap.Range{{Start: 5, End: 9}}}},
 		Findings: []health.Finding{{Level: health.Critical, Text: "c:7000 in \x1b[2J is down.",
@@ -51,6 +52,7 @@ SLOTS  VOTES  NODE    ID  ZONE     RELEASE  ROLE     KEYS         MEMORY  LAG  S
               e:7000  e            older    master                             leaving
 
 Metadata: leader b:7000, votes 2/3
+Across masters: batches 70, aborts 1, slots that wait 2
 Moving: slots 5-9 from c:7000 to a:7000, 1 of 9 keys
 
 What to do

@@ -29,6 +29,8 @@ func (mo *monitor) report() *health.Report {
 	r := mo.state()
 	if frontend := mo.node.frontend.Load(); frontend != nil {
 		frontend.AddUsage(&r.Usage)
+		crossed := mo.node.proxy.Stats()
+		r.Usage.CrossBatches, r.Usage.CrossAborts = crossed.Batches, crossed.Aborts
 	}
 	if g := mo.node.shard.Member(); g != nil {
 		commits := g.Commits()
@@ -146,6 +148,7 @@ func (mo *monitor) dataReplica(m *slotmap.Map, g *shardgroup.Group) health.Repli
 	r.Held, r.Mismatches, r.Panics = g.Held(), g.Comparisons().Mismatches, g.Panics()
 	r.Leading = g.Leading() && r.Held == 0 && !mo.node.addresses.AwaitsPeer()
 	r.TimeAheadSeconds, r.WrongClocks = g.TimeAhead().Seconds(), g.WrongClocks()
+	r.Intent = mo.node.intent(g)
 	r.Indeterminate = mo.unknownOutcomes() - mo.oldUnknown.Load()
 	moves := slices.ContainsFunc(m.Migrations(), func(mi *slotmap.Migration) bool {
 		return mi.Phase.Active() && (mi.From == g.ID() || mi.To == g.ID())

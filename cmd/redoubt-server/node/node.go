@@ -36,7 +36,6 @@ import (
 	"github.com/redoubtdb/redoubt/persistence/aof"
 	"github.com/redoubtdb/redoubt/resp/server"
 	"github.com/redoubtdb/redoubt/resp/server/config"
-	"github.com/redoubtdb/redoubt/resp/server/info"
 	"github.com/redoubtdb/redoubt/shardgroup/backup"
 	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/forward"
@@ -290,7 +289,7 @@ func (n *Node) startFrontend(
 		Config: n.Config, Topology: n.topology, Shard: n.shard, Inspect: n.inspector,
 		Admin: administration{n.membership, n.admin, n.saves, n.addresses, n.newBackups()},
 		Peers: n.peers, Events: n.agent.Events, Proxy: n.proxy,
-		ProxyStats: func() info.Forwarding { return info.Forwarding(n.proxy.Stats()) },
+		ProxyStats: n.forwarding,
 		Specs:      specs, Scripts: engine, Log: n.Log,
 		Databases: n.agent.Databases, CrossSlots: n.agent.CrossSlots, Dial: n.Deps.Bus.Dial,
 		Time:      n.shard.trustedTime,

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
+	"github.com/redoubtdb/redoubt/resp/server/health"
+	"github.com/redoubtdb/redoubt/resp/server/info"
 	"github.com/redoubtdb/redoubt/shardgroup"
 	"github.com/redoubtdb/redoubt/shardgroup/forward"
 )
@@ -28,4 +30,25 @@ func (n *Node) openProxy(table *command.Table) (err error) {
 		return fmt.Errorf("starting the proxy: %w", err)
 	}
 	return nil
+}
+
+// forwarding is server.Deps.ProxyStats.
+func (n *Node) forwarding() info.Forwarding {
+	in := n.intent(n.shard.Member())
+	return info.Forwarding{
+		ProxyStats: info.ProxyStats(n.proxy.Stats()), PendingSlots: in.Slots, PendingMillis: in.Millis,
+	}
+}
+
+// intent describes the intent of a member, which may be nil.
+func (n *Node) intent(g *shardgroup.Group) health.Intent {
+	if g == nil || !g.HasState() {
+		return health.Intent{}
+	}
+	in := g.Machine().Intent()
+	if in == nil {
+		return health.Intent{}
+	}
+	now := max(g.TrustedTime(n.Deps.Clock()), g.Machine().Now())
+	return health.Intent{Anchor: in.Anchor, Slots: in.Slots(), Millis: max(now-in.Time(), 0)}
 }

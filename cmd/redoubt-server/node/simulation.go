@@ -174,6 +174,9 @@ func (n *Node) Awaited() (voters []string) {
 	return voters
 }
 
+// PendingSlots returns how many slots of the node's group wait for the outcome of a batch.
+func (n *Node) PendingSlots() int { return n.intent(n.shard.Member()).Slots }
+
 // ServerID is the name under which this node votes. It changes when the node loses its data.
 func (n *Node) ServerID() string { return n.identity.Record().ServerID() }
 

@@ -21,6 +21,8 @@ const (
 	certificateNotice = 14 * 24 * time.Hour
 	// maxTimeAheadSeconds is how far a group's log time may be ahead without a finding.
 	maxTimeAheadSeconds = 1
+	// maxIntentMillis is how long slots may wait for a batch without a finding.
+	maxIntentMillis = 5000
 )
 
 // fault adds a finding about one node. The text follows the node's address.
@@ -117,6 +119,32 @@ func (j *judge) findCertificates(id slotmap.NodeID, r *Report) {
 				"has a certificate in %s that %s at %s", c.Directive, ends,
 				c.Expires.UTC().Format(time.RFC3339))
 		}
+	}
+}
+
+// addAcross sums up the batches across masters, and finds the intents that have lasted too long.
+func (j *judge) addAcross() {
+	for _, r := range j.Reports {
+		j.s.Across.Batches += r.Usage.CrossBatches
+		j.s.Across.Aborts += r.Usage.CrossAborts
+	}
+	for _, g := range j.s.Groups {
+		r := j.Reports[g.Leader]
+		if r == nil || r.Replica(g.ID) == nil {
+			continue
+		}
+		in := r.Replica(g.ID).Intent
+		if j.s.Across.PendingSlots += in.Slots; in.Millis <= maxIntentMillis {
+			continue
+		}
+		anchor := "group " + string(in.Anchor)
+		if known := j.s.Group(in.Anchor); known != nil {
+			anchor = j.name(known)
+		}
+		j.fault(SlotsPending, g.Leader,
+			"Start the nodes of that group, mend the network to them, or recover the group",
+			"has waited for %d s to hear from %s whether a batch across masters is committed; "+
+				"slots that it cannot serve meanwhile: %d", in.Millis/1000, anchor, in.Slots)
 	}
 }
 

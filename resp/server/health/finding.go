@@ -51,6 +51,7 @@ const (
 	NoSpareNode      Code = "no-spare-node"
 	NoSpareMachine   Code = "no-spare-machine"
 	LinkCut          Code = "link-cut"
+	SlotsPending     Code = "slots-pending"
 	GroupPending     Code = "group-pending"
 	DiskFull         Code = "disk-full"
 	DiskLow          Code = "disk-low"
@@ -90,6 +91,7 @@ var rules = []Rule{
 	{SlotsUnassigned, Critical, "slots have no owner", ""},
 	{NoMetadataLeader, Warning, "the metadata group has no leader", lostMajority},
 	{NodeDown, Warning, "a node does not answer", network},
+	{SlotsPending, Warning, "slots wait for a batch across masters", lostMajority},
 	{DiskFull, Warning, "a disk is full", "a-full-disk"},
 	{DiskHangs, Warning, "a disk hangs", "a-disk-that-fails-or-hangs"},
 	{MemoryLimit, Warning, "a node is near its memory limit", "a-memory-limit"},

@@ -53,6 +53,7 @@ func Judge(o Observation) *Survey {
 	j.findCutLinks()
 	j.findPending()
 	j.findFaults()
+	j.addAcross()
 	j.conclude()
 	return &j.s
 }

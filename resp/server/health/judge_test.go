@@ -199,6 +199,13 @@ func outageCases() []judgeCase {
 		{name: "followers are cut", masters: 1, layout: "a b c",
 			happens: func(w *world) { w.own(1).Members[2].Unreachable = true }, verdict: Degraded,
 			codes: "link-cut", says: "b:7001 does not reach c:7002", unsettled: true},
+		{name: "slots wait for a moment", masters: 3, layout: threeByThree,
+			happens: func(w *world) { w.own(1).Intent = Intent{groupID(0), 2, 900} }},
+		{name: "slots wait for long", masters: 3, layout: threeByThree, happens: func(w *world) {
+			w.own(1).Intent = Intent{groupID(0), 2, 7000}
+			w.own(4).Intent = w.own(1).Intent
+		}, verdict: Degraded, codes: "slots-pending",
+			says: "b:7001 has waited for 7 s to hear from the group of a:7000"},
 		{name: "expiry is paused", masters: 3, layout: threeByThree,
 			happens: func(w *world) {
 				w.Map, _ = w.Map.Apply(slotmap.RaiseLevel(slotmap.LevelThird, w.Map.Version))

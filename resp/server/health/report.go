@@ -70,6 +70,11 @@ type Usage struct {
 	// and their time from being proposed to being applied.
 	Commits      int64 `json:"commits"`
 	CommitMicros int64 `json:"commit_micros"`
+
+	// CrossBatches and CrossAborts count the batches across masters that the node has run as their
+	// coordinator, and given up.
+	CrossBatches uint64 `json:"cross_batches,omitempty"`
+	CrossAborts  uint64 `json:"cross_aborts,omitempty"`
 }
 
 // Disk is the state of a node's data directory.
@@ -131,7 +136,16 @@ type Replica struct {
 	TimeAheadSeconds float64                    `json:"time_ahead_seconds,omitempty"`
 	WrongClocks      map[slotmap.NodeID]float64 `json:"wrong_clocks,omitempty"` // seconds ahead
 	// Indeterminate counts the requests of the last minute or two whose outcome stayed unknown.
-	Indeterminate int64 `json:"indeterminate,omitempty"`
+	Indeterminate int64  `json:"indeterminate,omitempty"`
+	Intent        Intent `json:"intent,omitzero"`
+}
+
+// Intent is a group's share of a batch across masters whose outcome it has yet to learn. It is zero
+// if there is none.
+type Intent struct {
+	Anchor slotmap.GroupID `json:"anchor"` // the group that decides
+	Slots  int             `json:"slots"`  // that wait for the outcome
+	Millis int64           `json:"millis"` // since when
 }
 
 // Member is one member of a Raft group.

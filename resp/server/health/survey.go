@@ -51,6 +51,7 @@ type Survey struct {
 	Groups     []Group     `json:"groups"` // by first slot; those without slots last
 	Metadata   Group       `json:"metadata"`
 	Migrations []Migration `json:"migrations,omitempty"` // those under way
+	Across     Across      `json:"across,omitzero"`
 
 	// Forgotten are the nodes that have left within the last minute.
 	Forgotten []Node `json:"forgotten,omitempty"`
@@ -61,6 +62,13 @@ type Slots struct {
 	Served     int `json:"served"`
 	Down       int `json:"down"`
 	Unassigned int `json:"unassigned"`
+}
+
+// Across sums up the work across masters, of the nodes that answer and since they have started.
+type Across struct {
+	Batches      uint64 `json:"batches"`
+	Aborts       uint64 `json:"aborts"`
+	PendingSlots int    `json:"pending_slots"` // now, at the masters
 }
 
 // Role is a node's part in its data group.

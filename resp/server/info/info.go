@@ -73,8 +73,15 @@ type Data struct {
 	Forwarding  func() Forwarding            // nil: the node has no proxy
 }
 
-// Forwarding is forward.Stats.
+// Forwarding is a node's part in forwarding, and in batches across masters.
 type Forwarding struct {
+	ProxyStats
+	PendingSlots  int   // of its group's intent
+	PendingMillis int64 // the age of that
+}
+
+// ProxyStats is forward.Stats.
+type ProxyStats struct {
 	Tunnels, Sessions                            int
 	Forwarded, Resolved, Repeated, Indeterminate uint64
 	Batches, Ops, Aborts                         uint64
@@ -96,6 +103,8 @@ func writeForwarding(d *Data, b *text) {
 	b.put("cross_ops", f.Ops)
 	b.put("cross_aborts", f.Aborts)
 	b.put("cross_blocked_clients", f.Waiters)
+	b.put("cross_pending_slots", f.PendingSlots)
+	b.put("cross_pending_ms", f.PendingMillis)
 }
 
 // HotWindow is the window of time that HOTKEYS GET shows while hotkeys-top-k is above 0.

@@ -166,6 +166,24 @@ test("a migration shows on the map, with its progress", async () => {
   await see(page, "#events", "cancelled");
 });
 
+test("batches across masters are counted", async () => {
+  /** @type {(from: Process, to: Process) => void} */
+  const moveSlot = (from, to) => void cli(from, ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE",
+    "16383", "16383", "NODE", cli(to, ["CLUSTER", "MYID"]).trim()]);
+  assert.ok(await page.isHidden("#across"));
+  await makeMaster(group[0]);
+  moveSlot(group[0], nodes[4]);
+  await see(page, "#groups", "0–16382");
+  cli(own, ["CONFIG", "SET", "cluster-allow-cross-slot", "yes"]);
+  await until("a write across masters", async () =>
+    cli(own, ["MSET", "a", "1", "{hia}", "1"]).startsWith("OK"));
+  await see(page, "#across:visible", /batches [1-9]\d*, aborts \d+, slots that wait 0/);
+  await assertFitsPhone(page);
+  await see(page, ".legend", "0 moving");
+  moveSlot(nodes[4], group[0]);
+  await see(page, "#groups", "0–16383");
+});
+
 test("markup stays text, and long arguments fit a phone", async () => {
   logAsSlow(`CLIENT SETNAME ${markup}`, `ECHO ${markup}`, `ECHO "\\xff\\n${"x".repeat(200)}"`);
   await see(page, "#slow code", `ECHO ${markup}`);

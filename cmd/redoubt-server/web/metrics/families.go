@@ -116,6 +116,16 @@ func clientFamilies() []family {
 			func(s *scrape) { s.put(s.forward.Forwarded) }},
 		{"forward_repeated_total", "", "Forwarded requests that had not run, and were sent again",
 			func(s *scrape) { s.put(s.forward.Repeated) }},
+		{"cross_batches_total", "", "Batches across masters that this node has run as the coordinator",
+			func(s *scrape) { s.put(s.forward.Batches) }},
+		{"cross_ops_total", "", "Commands, transactions and scripts in those batches",
+			func(s *scrape) { s.put(s.forward.Ops) }},
+		{"cross_aborts_total", "", "Batches that it has given up, or whose outcome it did not learn",
+			func(s *scrape) { s.put(s.forward.Aborts) }},
+		{"cross_pending_slots", "", "Slots of the data group that wait for the outcome of a batch",
+			func(s *scrape) { s.put(s.forward.PendingSlots) }},
+		{"cross_pending_seconds", "", "For how long those slots have waited",
+			func(s *scrape) { s.put(float64(s.forward.PendingMillis) / 1000) }},
 	}
 }
 

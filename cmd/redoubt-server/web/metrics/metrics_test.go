@@ -27,6 +27,10 @@ func TestRareStates(t *testing.T) {
 		Commands: func() map[string]info.CommandStats { return nil },
 		Times:    func() map[string]timing.Counts { return nil },
 		Groups:   func() []cluster.GroupStatus { return nil },
+		Forwarding: func() info.Forwarding {
+			return info.Forwarding{ProxyStats: info.ProxyStats{Batches: 5, Aborts: 1}, PendingSlots: 2,
+				PendingMillis: 1500}
+		},
 	}
 	report := &health.Report{
 		Zone: "a\"\n\xff", Disk: health.Disk{FreeBytes: -1},
@@ -66,6 +70,10 @@ func TestRareStates(t *testing.T) {
 		`redoubt_migration_keys{direction="in"} 30`:  true,
 		`redoubt_migration_keys{direction="out"} 42`: true,
 		`migration_keys_copied{direction="in"} 10`:   true,
+		`redoubt_cross_batches_total 5`:              true,
+		`redoubt_cross_aborts_total 1`:               true,
+		`redoubt_cross_pending_slots 2`:              true,
+		`redoubt_cross_pending_seconds 1.5`:          true,
 		`redoubt_clock_error_seconds 7`:              true,
 		`redoubt_log_time_ahead_seconds 3`:           true,
 	} {

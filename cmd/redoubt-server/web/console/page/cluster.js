@@ -88,6 +88,10 @@ export function showGroups(survey) {
   update(byId("groups"), table(
     { Group: "name", Leader: "leader", Votes: "votes", "Followers, lag in entries": "optional" },
     [...survey.groups, survey.metadata].map((group) => groupRow(survey, group))));
+  const { across } = survey;
+  byId("across").hidden = !across;
+  update(byId("across"), across && `Across masters: batches ${count(across.batches)}, ` +
+    `aborts ${count(across.aborts)}, slots that wait ${count(across.pending_slots)}`);
 }
 
 /**

@@ -21,6 +21,14 @@
  * @property {Group[]} groups
  * @property {Group} metadata
  * @property {Migration[]} [migrations]
+ * @property {Across} [across]
+ */
+
+/**
+ * @typedef {object} Across
+ * @property {number} batches
+ * @property {number} aborts
+ * @property {number} pending_slots
  */
 
 /** @typedef {"note" | "warning" | "critical"} Level */
