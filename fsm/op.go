@@ -29,7 +29,7 @@ type Op struct {
 	WatchGates bool
 	// NoTouch says that a read does not count as a use of its keys, for eviction: CLIENT NO-TOUCH.
 	NoTouch bool
-	// Forwarded says that the client is one of a standalone port, and takes the keys that it is shown
+	// Forwarded says that the op goes through a proxy, and its client takes the keys that it is shown
 	// for all keys of the cluster. In an entry the request's ticket says it.
 	Forwarded bool
 	// Joined says that the command runs only if those before it in its request have: see joined.go.

@@ -130,9 +130,14 @@ func (m *Machine) TakesLong(op *Op, now int64) bool {
 	if op.Spec == nil || !op.Spec.Flags.Has(command.Builds) || op.Spec.StoresNothing(op.Args) {
 		return false
 	}
+	alone := Op{Spec: op.Spec, Args: op.Args, Slot: op.Slot, Database: op.Database, NoTouch: true}
+	if lock := m.lockFor(&alone); lock.TryRLock() {
+		lock.RUnlock()
+	} else if m.running.oldest() != nil {
+		return true // the event loop must not wait for a script or a part; Prepare may
+	}
 	r := m.views.Get().(*runner)
 	defer m.views.Put(r)
-	alone := Op{Spec: op.Spec, Args: op.Args, Slot: op.Slot, Database: op.Database, NoTouch: true}
 	r.ctx.Lookups = nil // lookups and uses are counted when the write is applied
 	result := m.viewUpTo(command.LongRead, r, &alone, mutedWriter(), now)
 	r.ctx.Lookups = &r.lookups.Lookups

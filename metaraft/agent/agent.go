@@ -623,7 +623,7 @@ func (ag *Agent) nodeLimits() keyspace.NodeLimits {
 	return keyspace.NodeLimitsOf(c.NodeEntries, c.NodeBytes)
 }
 
-// CrossSlots reports whether the keys of a command may be in several slots of one group.
+// CrossSlots reports whether the keys of a command may be in several slots.
 func (ag *Agent) CrossSlots() bool { return ag.Config.Load().Cluster.AllowCrossSlot }
 
 // NoteGenerations shows a map to the members that run here, before clients see it.

@@ -50,11 +50,11 @@ type shared struct {
 	watched atomic.Int32 // number of watched keys
 	proto   atomic.Int32
 	flags   atomic.Uint32
-	parked  atomic.Pointer[parked]      // the command that waits, if one does
-	waiting atomic.Pointer[fsm.Waiting] // of a command that may wait for a key, parked or not
-	memory  atomic.Int64                // bytes that the client holds (addMemory)
-	evicted atomic.Bool                 // closed because of maxmemory-clients
-	changes atomic.Bool                 // a command that may write is under way (awaitChanges)
+	parked  atomic.Pointer[parked]  // the command that waits, if one does
+	waiting atomic.Pointer[keyWait] // of a command that may wait for a key, parked or not
+	memory  atomic.Int64            // bytes that the client holds (addMemory)
+	evicted atomic.Bool             // closed because of maxmemory-clients
+	changes atomic.Bool             // a command that may write is under way (awaitChanges)
 
 	tracking atomic.Pointer[trackingMode] // nil: off
 	database atomic.Uint32                // the selected database
@@ -536,7 +536,7 @@ func dismissAll(clients []*Conn) (all withdrawals) {
 		c.dismiss()
 		switch waiter := c.shared.waiting.Load(); {
 		case waiter == nil:
-		case c.standalone:
+		case waiter.forwarded:
 			all.forwarded = append(all.forwarded, withdrawal(waiter, fsm.EndGone))
 		default:
 			all.local = append(all.local, waiter.Withdraw(fsm.EndGone))

@@ -32,20 +32,21 @@ type call struct {
 	spec  *command.Spec // nil until the command is known
 	front *front        // nil: the state machine runs the command
 
-	keys     []int // positions in args; scratch memory
-	slot     int32 // of the keys, fsm.NoSlot without
-	cross    bool  // the keys are in several slots
-	write    bool
-	asking   bool
-	replica  bool          // to be served by this node as a replica
-	demoted  bool          // a script that may write, run read-only because this node is a replica
-	sent     *command.Spec // spec and args as the client sent them; prepare changes them
-	sentArgs [][]byte
-	bytes    int    // of the request
-	share    int64  // the weight of its timing sample; 0: not timed (measure.go)
-	failed   bool   // the reply, possibly still pending, is an error
-	routed   bool   // the error comes from routing, not from the command itself
-	wrong    string // the error for invalid arguments, from Spec.Check
+	keys      []int // positions in args; scratch memory
+	slot      int32 // of the keys, fsm.NoSlot without
+	cross     bool  // the keys are in several slots
+	write     bool
+	asking    bool
+	replica   bool          // to be served by this node as a replica
+	forwarded bool          // its op goes to the proxy
+	demoted   bool          // a script that may write, run read-only because this node is a replica
+	sent      *command.Spec // spec and args as the client sent them; prepare changes them
+	sentArgs  [][]byte
+	bytes     int    // of the request
+	share     int64  // the weight of its timing sample; 0: not timed (measure.go)
+	failed    bool   // the reply, possibly still pending, is an error
+	routed    bool   // the error comes from routing, not from the command itself
+	wrong     string // the error for invalid arguments, from Spec.Check
 }
 
 // reset prepares for the next command.
@@ -67,8 +68,8 @@ func (c *Conn) dispatch(args [][]byte) {
 	q.reset(args)
 	q.asking = c.session.asking
 	text := q.passChecks(c)
-	if q.write && c.wroteTo == 0 && text == "" {
-		c.noteWrite(q.slot)
+	if q.write && (c.wroteTo == 0 || q.forwarded) && text == "" {
+		c.noteWrite(q)
 	}
 	switch {
 	case c.blocking.postponed():
@@ -309,16 +310,28 @@ func passWrites(c *Conn, q *call) string {
 }
 
 func passRoute(c *Conn, q *call) string {
+	if (q.cross || q.front != nil || c.tx.open) && c.srv.spans() {
+		return passRouteAcross(c, q)
+	}
+	return q.routeBySlot(c)
+}
+
+// query returns what routing needs to know of a command with keys.
+func (q *call) query(c *Conn) routeQuery {
+	pubsub := q.spec.Flags.Has(command.PubSub)
+	return routeQuery{
+		asker: asker{readonly: c.session.readonly || pubsub, caller: &c.caller},
+		slot:  uint16(q.slot), cross: q.cross && !(c.srv.crossSlots() && q.oneGroup(c)),
+		write: q.write && !q.mayDemote(c), pubsub: pubsub,
+		asking: q.asking, leaderOnly: q.spec.Flags.Has(command.MasterOnly),
+	}
+}
+
+func (q *call) routeBySlot(c *Conn) string {
 	if q.slot == fsm.NoSlot {
 		return ""
 	}
-	pubsub := q.spec.Flags.Has(command.PubSub)
-	ask := routeQuery{
-		slot: uint16(q.slot), cross: q.cross && !q.oneGroup(c), write: q.write && !q.mayDemote(c),
-		asker: c.asker(), pubsub: pubsub,
-		asking: q.asking, leaderOnly: q.spec.Flags.Has(command.MasterOnly),
-	}
-	ask.readonly = ask.readonly || pubsub
+	ask := q.query(c)
 	where, text := c.srv.route(ask)
 	if text != "" && c.handover.awaitRoute(ask.slot, text) {
 		where, text = c.srv.route(ask)
@@ -334,7 +347,7 @@ func passRoute(c *Conn, q *call) string {
 // mayDemote reports whether the command is a script that may write, sent to a replica by a READONLY
 // client. The replica runs it read-only.
 func (q *call) mayDemote(c *Conn) bool {
-	script := q.front != nil && q.front.prepare != nil && !q.spec.Flags.Has(command.Write)
+	script := q.isScript() && !q.spec.Flags.Has(command.Write)
 	return script && c.session.readonly && !c.srv.shard.Leading()
 }
 
@@ -362,7 +375,7 @@ func passLevel(c *Conn, q *call) string {
 // passKeyless routes the state machine's commands without keys. They apply to this node's own
 // group: writes need the leader, and reads are served in any role.
 func passKeyless(c *Conn, q *call) string {
-	script := q.front != nil && q.front.prepare != nil
+	script := q.isScript()
 	if q.slot != fsm.NoSlot || q.front != nil && !script {
 		return ""
 	}
@@ -389,7 +402,7 @@ func passKeyless(c *Conn, q *call) string {
 // reached. Scripts are checked for each command that they call: see fsm/evict.go.
 func passMemory(c *Conn, q *call) string {
 	needs := q.spec.Flags.Has(command.DenyOOM) || q.queues(c) || c.tx.needsMemory && q.isExec()
-	if !needs {
+	if !needs || q.forwarded {
 		return ""
 	}
 	if text := c.srv.shard.OOM(); text != "" && (q.write || c.srv.shard.Leading()) {
@@ -475,7 +488,7 @@ func (q *call) runStateless(c *Conn) {
 // one would delay all clients of the entry.
 func (q *call) runData(c *Conn) {
 	q.write = q.write && !q.spec.StoresNothing(q.args)
-	if !q.write && c.standalone {
+	if !q.write && q.forwarded {
 		q.forwardRead(c)
 		return
 	}
@@ -503,7 +516,7 @@ func (q *call) runData(c *Conn) {
 	}
 	if q.spec.Flags.Has(command.Builds) {
 		op := &fsm.Op{Spec: q.spec, Args: q.args, Slot: q.opSlot(c), Database: c.session.database}
-		if c.takesLong(op) {
+		if !q.forwarded && c.takesLong(op) {
 			c.runLong(op, func() { c.pipeline.add(q.op(c), size) })
 			return
 		}
@@ -522,7 +535,7 @@ func (q *call) op(c *Conn) (op fsm.Op) {
 func (q *call) fillOp(op *fsm.Op, c *Conn, others bool) {
 	*op = fsm.Op{}
 	op.Spec, op.Args, op.Slot, op.Database = q.spec, q.args, q.opSlot(c), c.session.database
-	op.NoTouch, op.Notes = c.session.noTouch, q.notes(c)
+	op.NoTouch, op.Notes, op.Forwarded = c.session.noTouch, q.notes(c), q.forwarded
 	if c.shared.tracking.Load() != nil {
 		c.trackReads(op, others)
 	}
@@ -545,7 +558,7 @@ func sizeOf(args [][]byte) int {
 
 // runPrepared runs a command of the state machine that the frontend has to rewrite first.
 func (q *call) runPrepared(c *Conn) {
-	if !q.write && !c.standalone { // a read-only script runs on this goroutine and may take long
+	if !q.write && !q.forwarded { // a read-only script runs on this goroutine and may take long
 		c.yieldLoop()
 	}
 	sent, user := call{spec: q.spec, args: q.args}, c.session.user
@@ -579,7 +592,7 @@ func (q *call) runFront(c *Conn) {
 	}
 	c.pipeline.commit()
 	q.front.serve(c.srv, c, q.args, c.out)
-	if c.standalone && !q.front.pure {
+	if (c.standalone || q.forwarded) && !q.front.pure {
 		c.reads.forgetProofs() // it may have asked another master: see standalone.go
 	}
 }
@@ -599,6 +612,8 @@ func (q *call) mustFollow(c *Conn, rejected bool) bool {
 	case rejected, q.queues(c):
 		return false
 	case p.watch.held() && q.needsWatch(c):
+		return true
+	case q.forwarded != p.forwards() && (f == nil || f.prepare != nil || q.isExec()):
 		return true
 	case f == nil:
 		return q.spec.MayWait(q.args)

@@ -165,7 +165,7 @@ func (h *handoverWait) awaitOwner(slots []uint16) (text string) {
 			asker: c.asker(), slot: slots[0], write: true, cross: apart,
 		})
 		if where == elsewhere && text != resp.ErrTryAgain {
-			return text
+			return c.srv.afterMove(text)
 		}
 		c.yieldLoop()
 		if time.Since(began) >= masterLimit || !sleep(c.ctx, masterPoll) {
@@ -179,10 +179,10 @@ func (h *handoverWait) awaitOwner(slots []uint16) (text string) {
 // neither does.
 func (h *handoverWait) awaitKeys() {
 	srv := h.c.srv
-	if srv.settled() || h.gaveUp() {
+	if srv.routes().settled.Load() || h.gaveUp() {
 		return
 	}
-	h.c.yieldLoop()
+	h.c.yieldLoop() // settled takes the locks of slots
 	ctx, cancel := context.WithTimeout(h.c.ctx, masterLimit)
 	defer cancel()
 	if !srv.settling.await(ctx, srv.settled) {

@@ -60,9 +60,9 @@ type Proxy interface {
 	// offsets of its Places. Then it calls tell[i](nil), from any goroutine, maybe before Submit
 	// returns. It never blocks, keeps neither slice, and keeps nothing of a request once it has told.
 	//
-	// What goes wrong is an error reply in the op's place; r.Refuse is never called. Ops without
-	// keys go to the only group, or get an error. A request with r.Waiting behaves as at the local
-	// group, but never ends by EndMoved or EndNewTerm.
+	// What goes wrong is an error reply in the op's place; r.Refuse is never called. An op may
+	// have the keys of several groups. A request with r.Waiting behaves as at the local group, but
+	// never ends by EndMoved or EndNewTerm.
 	Submit(requests []*fsm.Request, tell []func(err error))
 	// Watch is Shard.Watch at the master of the key. An error has the text that the client sees.
 	Watch(ctx context.Context, database uint32, key []byte) (fsm.Watch, error)

@@ -27,8 +27,8 @@ func (p *pipeline) mayWait() bool { return !p.empty() && p.request.Waiting != ni
 
 // takesJoined reports whether another command may join such a request.
 func (p *pipeline) takesJoined() bool {
-	c, s := p.c, p.c.srv
-	return len(p.joined.starts) < p.joined.room && !c.standalone && p.request.Ops[0].Slot >= 0 &&
+	s := p.c.srv
+	return len(p.joined.starts) < p.joined.room && !p.forwards() && p.request.Ops[0].Slot >= 0 &&
 		!s.monitors.active.Load() && s.reserved.Load() == nil &&
 		s.topology.Map().Allows(slotmap.LevelThird)
 }

@@ -22,7 +22,7 @@ const longWriteTimeout = 30 * time.Second
 
 // takesLong reports whether a write would delay other clients unless runLong runs it.
 func (c *Conn) takesLong(op *fsm.Op) bool {
-	return op.Spec.Flags.Has(command.Builds) && !c.standalone && c.srv.shard.TakesLong(op)
+	return op.Spec.Flags.Has(command.Builds) && !op.Forwarded && c.srv.shard.TakesLong(op)
 }
 
 // runLong prepares a write, lets add put it or its transaction into the pipeline, and commits that.

@@ -130,7 +130,7 @@ func (b batch) emptied() batch {
 // add adds a request that concerns c to those of this pass.
 func (w *worker) add(c *Conn, r *fsm.Request, answered func(err error)) {
 	b := &w.local
-	if c.standalone {
+	if c.forwards(r) {
 		b = &w.forwarded
 	}
 	b.requests, b.answered = append(b.requests, r), append(b.answered, answered)

@@ -238,16 +238,17 @@ func execMulti(c *Conn, q *call) {
 	dropped := c.pipeline.dropWatch(&c.tx)
 	c.pipeline.settleWatch()
 	tx := c.tx
-	if !c.standalone { // there the master of the keys does that
+	if !q.forwarded { // else the master of the keys does that
 		tx.failAppeared()
 		tx.failIncomparable()
+		c.unwatch(tx.watch)
 	}
 	c.tx.watch = nil // they end with the op
 	c.tx.lent = nil  // the copy has it
 	c.tx.memory = 0  // the queue still counts while it runs, which may take long
 	defer c.addMemory(-tx.memory)
 	c.tx.end()
-	op := fsm.Op{Spec: q.spec, Args: q.args, Slot: tx.slot,
+	op := fsm.Op{Spec: q.spec, Args: q.args, Slot: tx.slot, Forwarded: q.forwarded,
 		Watch: tx.watch, WatchGates: tx.watchesElsewhere()}
 	c.execSteps = 0
 	defer c.freeProcessor() // paceExec may take one
@@ -266,7 +267,7 @@ func execMulti(c *Conn, q *call) {
 	if len(own) == 0 && !tx.pauses {
 		tx.recycleQueue()
 	}
-	if dropped || op.IsWrite() || c.standalone && (len(op.Watch) > 0 || len(own) < len(op.Queue)) {
+	if dropped || op.IsWrite() || q.forwarded && (len(op.Watch) > 0 || len(own) < len(op.Queue)) {
 		execWrite(c, op, own)
 		return
 	}
@@ -359,7 +360,7 @@ func (tx *transaction) ops() (ops []fsm.Op, ok bool) {
 			return nil, false
 		}
 		q := &tx.queue[i]
-		q.sent, q.sentArgs = q.spec, q.args
+		q.sent, q.sentArgs, q.forwarded = q.spec, q.args, c.call.forwarded
 		if tx.write && q.front != nil && q.front.reads != nil {
 			q.write = true // its flags count when it runs: a function may yet be replaced
 		}

@@ -81,6 +81,9 @@ func (p *pipeline) init(c *Conn) {
 
 func (p *pipeline) empty() bool { return len(p.request.Ops) == 0 }
 
+// forwards reports whether the request, which is not empty, is for the proxy.
+func (p *pipeline) forwards() bool { return p.request.Ops[0].Forwarded }
+
 // recycle resets the request for reuse.
 func (p *pipeline) recycle() {
 	p.request.Reset()
@@ -195,8 +198,9 @@ func (p *pipeline) begin() bool {
 		p.since = time.Now()
 	}
 	p.request.W, p.request.Client, p.request.Refuse = c.out, c.id, p.refuse
-	if c.standalone {
+	if p.forwards() {
 		c.prepareForwarded(p.request)
+		c.written.addPipeline(c.srv.topology.Map(), p.request.Ops)
 	} else if p.request.Evaluates() {
 		p.prepareScripted()
 	}

@@ -254,7 +254,7 @@ func (r *reads) runProved(op *fsm.Op, replica bool) (text string) {
 		return errKilled
 	}
 	c.yieldLoop()
-	if c.standalone {
+	if c.standalone || op.Forwarded {
 		c.forwardOne(op)
 		return ""
 	}

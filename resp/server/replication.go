@@ -100,13 +100,13 @@ func role(_ *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 func wantsNoCopies(c *Conn, q *call) bool {
 	counts := q.args[1 : len(q.args)-1]
 	some := func(n []byte) bool { return string(n) != "0" }
-	return !c.standalone && !slices.ContainsFunc(counts, some)
+	return !c.countsInGroups() && !slices.ContainsFunc(counts, some)
 }
 
 // wait answers how many replicas hold all that was written before. An acknowledged write is already
 // on a majority; WAIT is for clients that want it on more nodes.
 func wait(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
-	if !c.standalone && !s.cluster.Master() {
+	if !c.countsInGroups() && !s.cluster.Master() {
 		w.Error(errWaitReplica)
 		return
 	}
@@ -120,7 +120,7 @@ func wait(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		held, err := s.inspect.Data().WaitReplicas(ctx, want.Replicas)
 		return Copies{Replicas: held}, err
 	}
-	if c.standalone && !c.scripted.is {
+	if c.countsInGroups() && !c.scripted.is {
 		count = c.countInGroups(copiesQuestion{Want: want})
 	}
 	awaitCopies(c, want, limit, w, count, func(w *resp.Writer, held Copies) {
@@ -140,7 +140,7 @@ func waitAOF(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		text = errWaitAOFLocal
 	case text == "" && n < 0:
 		text = resp.ErrNotPositive
-	case text == "" && !c.standalone && !s.cluster.Master():
+	case text == "" && !c.countsInGroups() && !s.cluster.Master():
 		text = errWaitAOFReplica
 	}
 	if text != "" {
@@ -150,7 +150,7 @@ func waitAOF(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	data, want := s.inspect.Data(), Copies{Local: int(local), Replicas: replicaCount(n)}
 	state := cmp.Or(c.wroteTo, data.StateID())
 	count := func(ctx context.Context) (Copies, error) { return data.WaitSynced(ctx, state, want) }
-	if c.standalone && !c.scripted.is {
+	if c.countsInGroups() && !c.scripted.is && state == data.StateID() {
 		count = c.countInGroups(copiesQuestion{Want: want, Synced: true})
 	}
 	awaitCopies(c, want, limit, w, count, func(w *resp.Writer, held Copies) {

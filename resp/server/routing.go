@@ -17,7 +17,8 @@ import (
 // here if this node leads that group, or is a replica of it and the client may read from one;
 // otherwise the client is told where to go (route). An op that the group then refuses is routed
 // again (redirect). During a failover or a slot's hand-over the command waits first (handover.go).
-// On a standalone port the proxy routes instead (standalone.go).
+// On a standalone port the proxy routes instead (standalone.go), and so it does for ops across
+// masters (across.go).
 
 // asker is what routing needs to know of a client.
 type asker struct {
@@ -60,6 +61,7 @@ type routes struct {
 	self     slotmap.NodeID
 	group    slotmap.GroupID // this node's group; "" none
 	complete bool            // every slot has an owner
+	shared   bool            // other groups own slots, and all nodes can serve proxies
 	owned    slotBits        // the slots of group that stay with it
 	moving   slotBits        // those that are being handed over from or to group
 
@@ -92,6 +94,7 @@ func newRoutes(m *slotmap.Map, self slotmap.NodeID, displaced func(*slotmap.Node
 		return v
 	}
 	v.group = n.Group
+	v.shared = m.Allows(slotmap.LevelThird) && m.Count(v.group) < m.Assigned()
 	for _, h := range m.Handoffs() {
 		if h.To != "" && (h.From == v.group || h.To == v.group) {
 			for slot := range slotmap.SlotsOf([]slotmap.Range{h.Range}) {
@@ -127,17 +130,9 @@ func (v *routes) route(
 		return elsewhere, resp.ErrSlotNotServed
 	case q.cross:
 		return elsewhere, resp.ErrCrossSlot
-	case cluster.Incomplete(v.m, cfg) && q.pubsub:
-		if !cfg.AllowPubSubShardWhenDown {
-			return elsewhere, resp.ErrClusterDown
-		}
-	case cluster.Incomplete(v.m, cfg):
-		if !cfg.AllowReadsWhenDown {
-			return elsewhere, resp.ErrClusterDown
-		}
-		if q.write {
-			return elsewhere, resp.ErrClusterDownReads
-		}
+	}
+	if text := v.down(q, cfg); text != "" {
+		return elsewhere, text
 	}
 	if v.moving.has(q.slot) && own.Leading() {
 		return elsewhere, resp.ErrTryAgain // the owner is known once the hand-over ends
@@ -156,6 +151,18 @@ func (v *routes) route(
 		return elsewhere, resp.ErrHeld
 	}
 	return elsewhere, v.moved(q, own.Leader(), cfg)
+}
+
+// down returns the error for a command that may not run while some slots have no owner, or "".
+func (v *routes) down(q routeQuery, cfg *config.Cluster) string {
+	switch {
+	case !cluster.Incomplete(v.m, cfg), q.pubsub && cfg.AllowPubSubShardWhenDown:
+	case q.pubsub, !cfg.AllowReadsWhenDown:
+		return resp.ErrClusterDown
+	case q.write:
+		return resp.ErrClusterDownReads
+	}
+	return ""
 }
 
 // routeAway routes a command whose slot is another group's. One that was sent here by ASK is let
@@ -200,6 +207,15 @@ func (s *Server) redirect(op *fsm.Op, by asker) string {
 		slot: uint16(slot), write: op.IsWrite(), asker: by, cross: apart(s.routes().m, op),
 	})
 	if where != elsewhere {
+		return resp.ErrTryAgain
+	}
+	return s.afterMove(text)
+}
+
+// afterMove returns the error for an op that was routed here before its slots moved. If they have
+// several masters now, the next attempt may be forwarded.
+func (s *Server) afterMove(text string) string {
+	if text == resp.ErrCrossSlot && s.spans() {
 		return resp.ErrTryAgain
 	}
 	return text
@@ -248,15 +264,11 @@ func apart(m *slotmap.Map, op *fsm.Op) bool {
 	return !ownsAll(m, owner, op.Args, keys)
 }
 
-// crossSlots reports whether the keys of a command may be in several slots of one group.
+// crossSlots reports whether the keys of a command may be in several slots.
 func (c *Conn) crossSlots() bool { return c.standalone || c.srv.crossSlots() }
 
-// oneGroup reports whether a command may use its keys together although they are in several slots:
-// all of these are one group's, and the configuration allows it.
+// oneGroup reports whether all keys of a command are one group's.
 func (q *call) oneGroup(c *Conn) bool {
-	if !c.srv.crossSlots() {
-		return false
-	}
 	m := c.srv.routes().m
 	owner := m.Owner(uint16(q.slot))
 	if q.isExec() {

@@ -66,11 +66,11 @@ type Deps struct {
 	Scripts  scripts.Engine
 	Log      *slog.Logger
 
-	Proxy      Proxy                  // for standalone ports
+	Proxy      Proxy                  // for standalone ports, and ops across masters
 	ProxyStats func() info.Forwarding // may be nil
 
 	Databases  func() int  // how many databases clients may use
-	CrossSlots func() bool // whether the keys of a command may stand in several slots of one group
+	CrossSlots func() bool // whether the keys of a command may stand in several slots
 
 	// KeptUsers returns the users of the last cluster with users that this node has left. They are
 	// there before the map of the lone node is shown.

@@ -57,7 +57,7 @@ func standaloneChecks() []check {
 // passForwarding refuses commands that use keys while some node may not know how to serve a proxy.
 func passForwarding(c *Conn, q *call) string {
 	m := c.srv.topology.Map()
-	if m.Allows(slotmap.LevelThird) {
+	if q.forwarded = true; m.Allows(slotmap.LevelThird) {
 		return ""
 	}
 	keyless := q.slot == fsm.NoSlot || q.spec.Flags.Has(command.PubSub)
@@ -152,9 +152,12 @@ func (c *Conn) mayNotRepeat() bool {
 	return c.dismissed()
 }
 
+// forwards reports whether a request of the connection is for the proxy.
+func (c *Conn) forwards(r *fsm.Request) bool { return c.standalone || r.Ops[0].Forwarded }
+
 // do runs a request of the connection and waits: see Shard.Do. The proxy never fails.
 func (c *Conn) do(r *fsm.Request) error {
-	if !c.standalone {
+	if !c.forwards(r) {
 		return c.srv.shard.Do(c.srv.ctx, r) // not c.ctx: a dismissed client is told the outcome
 	}
 	<-c.srv.forward(r)
@@ -164,7 +167,7 @@ func (c *Conn) do(r *fsm.Request) error {
 // submit is do without waiting: see Submitter. Any goroutine may call it.
 func (c *Conn) submit(r *fsm.Request, tell func(err error)) {
 	requests, tells := []*fsm.Request{r}, []func(err error){tell}
-	if c.standalone {
+	if c.forwards(r) {
 		c.srv.proxy.Submit(requests, tells)
 	} else {
 		c.srv.shard.Submit(c.srv.ctx, requests, tells)
@@ -199,7 +202,8 @@ func (s *Server) forwardWithdrawal(ctx context.Context, r *fsm.Request) error {
 
 // unwatch ends watches of the connection that no EXEC is going to compare.
 func (c *Conn) unwatch(watches []fsm.Watch) {
-	if c.standalone && len(watches) > 0 {
+	proxied := func(w fsm.Watch) bool { return c.standalone || w.ID != 0 }
+	if slices.ContainsFunc(watches, proxied) {
 		c.srv.proxy.Unwatch(slices.Clone(watches))
 	}
 }

@@ -110,9 +110,13 @@ type trackingMode struct {
 // to op.Reads, so that the client's own earlier writes do not invalidate the read.
 func (c *Conn) trackReads(op *fsm.Op, others bool) {
 	m := c.shared.tracking.Load()
+	reads := op.Spec.Flags.Has(command.Script) || op.Spec.Flags.Has(command.ReadOnly)
+	if reads && op.Forwarded && !c.standalone {
+		c.invalidateForeign(op)
+	}
 	switch spec, args := op.Spec, op.Args; {
 	case m.bcast || m.optin && !c.session.caching || m.optout && c.session.caching:
-	case c.standalone && (spec.Flags.Has(command.Script) || spec.Flags.Has(command.ReadOnly)):
+	case op.Forwarded && reads:
 		c.trackKeys(spec, args) // Op.Reads would not be in order with the events
 	case spec.Flags.Has(command.Script):
 		op.Reads = func() { c.trackKeys(spec, args) }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -12,12 +13,15 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// WAIT and WAITAOF on a standalone port.
+// WAIT and WAITAOF on a standalone port, or after a forwarded write on the cluster port.
 //
 // They ask the master of each group that the connection has written to, and answer with the lowest
 // counts. A connection that has written nothing asks all groups, and so does one whose slots may
 // have moved since. A master counts for all that was committed before the call, so any later master
 // can answer as well: a failover only makes the client wait.
+//
+// A batch across masters is kept only if its anchor's decision is. So a write that may have been in
+// one, as any script may, counts as a write to all groups.
 //
 // There is one exception. Unless appendfsync is always, a write may be lost before it is synced,
 // and then there is a new term. So WAITAOF fails if the term has changed since the write.
@@ -69,10 +73,11 @@ func (s *Server) answerCopies(ctx context.Context, q copiesQuestion) (a copiesAn
 	return a, err
 }
 
-// written has the groups to which a connection of a standalone port has written.
+// written has the groups to which a connection has written through the proxy.
 type written struct {
 	groups []writtenGroup
-	fence  uint64 // of the map at the first write
+	fence  uint64       // of the map at the first write
+	all    *slotmap.Map // whose groups have all been added, or nil
 }
 
 type writtenGroup struct {
@@ -81,19 +86,50 @@ type writtenGroup struct {
 }
 
 // noteWrite notes what WAIT and WAITAOF need to know of a write.
-func (c *Conn) noteWrite(slot int32) {
-	if !c.standalone {
+func (c *Conn) noteWrite(q *call) {
+	if !q.forwarded {
 		c.wroteTo = c.srv.inspect.Data().StateID()
 		return
 	}
-	m := c.srv.topology.Map()
-	if slot != fsm.NoSlot {
-		c.written.add(m, m.Owner(uint16(slot)))
+	switch m := c.srv.topology.Map(); {
+	case c.written.all == m:
+	case q.slot == fsm.NoSlot || q.hasScript(c) || q.crossesMasters(c):
+		c.written.addAll(m)
+	default:
+		c.written.add(m, m.Owner(uint16(q.slot)))
+	}
+}
+
+// countsInGroups reports whether WAIT and WAITAOF ask other masters than this node.
+func (c *Conn) countsInGroups() bool { return c.standalone || len(c.written.groups) > 0 }
+
+// addPipeline notes a request whose writes may join a batch, since its ops have several masters.
+func (w *written) addPipeline(m *slotmap.Map, ops []fsm.Op) {
+	if len(ops) < 2 || len(w.groups) == 0 || w.all == m {
 		return
 	}
-	for _, group := range groupsWithSlots(m) {
-		c.written.add(m, group)
+	first, several, writes := slotmap.GroupID(""), false, false
+	for i := range ops {
+		op := &ops[i]
+		if op.Slot >= 0 {
+			owner := m.Owner(uint16(op.Slot))
+			first = cmp.Or(first, owner)
+			several = several || owner != first
+		} else if op.Place == nil {
+			several = true
+		}
+		writes = writes || op.IsWrite()
 	}
+	if several && writes {
+		w.addAll(m)
+	}
+}
+
+func (w *written) addAll(m *slotmap.Map) {
+	for _, group := range groupsWithSlots(m) {
+		w.add(m, group)
+	}
+	w.all = m
 }
 
 func (w *written) add(m *slotmap.Map, group slotmap.GroupID) {
@@ -124,6 +160,7 @@ func (w *written) asked(m *slotmap.Map) ([]slotmap.GroupID, map[slotmap.GroupID]
 
 // forgetTerms is called when WAITAOF has found the writes so far on the masters' disks, or failed.
 func (w *written) forgetTerms() {
+	w.all = nil
 	for i := range w.groups {
 		w.groups[i].term = 0
 	}

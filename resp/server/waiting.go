@@ -49,9 +49,9 @@ type parked struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	spec   *command.Spec
-	mute   bool         // CLIENT REPLY SKIP applies; used by the connection's goroutine only
-	works  bool         // the command has effects (see blocking.work)
-	waiter *fsm.Waiting // nil: it waits for no key
+	mute   bool     // CLIENT REPLY SKIP applies; used by the connection's goroutine only
+	works  bool     // the command has effects (see blocking.work)
+	waiter *keyWait // nil: it waits for no key
 
 	notes *fsm.Notes // of a command whose time is taken, nil otherwise
 
@@ -276,6 +276,12 @@ const goneWaitPause = 100 * time.Millisecond
 // waitingArgBytes is about what a command that waits takes for each argument, besides its bytes.
 const waitingArgBytes = 128
 
+// keyWait is a command that may wait for a key.
+type keyWait struct {
+	fsm.Waiting
+	forwarded bool // the proxy has it
+}
+
 // run begins a request with a command that may have to wait for a key.
 func (b *blocking) run(op fsm.Op, size int) {
 	c := b.c
@@ -290,7 +296,8 @@ func (b *blocking) run(op fsm.Op, size int) {
 	op.Waits = true
 	memory := int64(2*size + waitingArgBytes*len(op.Args))
 	p, slots, slot := b.newParked(), slotsOf(&op), op.Slot
-	left := &fsm.Waiting{End: func(how fsm.Ending, reply *resp.Writer) {
+	left := &keyWait{forwarded: op.Forwarded}
+	left.End = func(how fsm.Ending, reply *resp.Writer) {
 		p.ended.Store(true)
 		p.answer(func(w *resp.Writer) {
 			b.answerEnd(w, slots, how, reply)
@@ -298,10 +305,10 @@ func (b *blocking) run(op fsm.Op, size int) {
 				c.noteTime(&fsm.Op{Notes: p.notes, Slot: slot})
 			}
 		})
-	}}
+	}
 	left.Spec, left.Args = op.Spec, fsm.CloneArgs(op.Args)
 	left.Gone = func() bool { return p.ctx.Err() != nil || poll.HasHungUp(c.box.nc) }
-	c.pipeline.request.Waiting = left
+	c.pipeline.request.Waiting = &left.Waiting
 	c.shared.waiting.Store(left)
 	c.srv.hangups.watch(c)
 	c.pipeline.then = func(known bool) {
@@ -364,15 +371,17 @@ func slotsOf(op *fsm.Op) (slots []uint16) {
 }
 
 // withdrawal returns a request that ends a client's wait for a key.
-func withdrawal(client *fsm.Waiting, how fsm.Ending) *fsm.Request {
-	return &fsm.Request{Ops: []fsm.Op{client.Withdraw(how)}, W: &resp.Writer{}}
+func withdrawal(client *keyWait, how fsm.Ending) *fsm.Request {
+	op := client.Withdraw(how)
+	op.Forwarded = client.forwarded
+	return &fsm.Request{Ops: []fsm.Op{op}, W: &resp.Writer{}}
 }
 
 // endWaiter ends the wait of a command in the log, and reports whether it did: it may have ended by
 // itself before.
-func (c *Conn) endWaiter(ctx context.Context, client *fsm.Waiting, how fsm.Ending) (bool, error) {
+func (c *Conn) endWaiter(ctx context.Context, client *keyWait, how fsm.Ending) (bool, error) {
 	r, do := withdrawal(client, how), c.srv.shard.Do
-	if c.standalone {
+	if client.forwarded {
 		do = c.srv.forwardWithdrawal
 	}
 	if err := do(ctx, r); err != nil {
@@ -387,7 +396,7 @@ func (s *Server) release(p *parked) {
 	if p.ready.Load() {
 		return
 	}
-	if p.c.standalone { // like a Redis that stops, it closes the connection without an error
+	if p.waiter.forwarded { // like a Redis that stops, it closes the connection without an error
 		_, _ = p.c.endWaiter(s.ctx, p.waiter, fsm.EndGone)
 		return
 	}

@@ -35,7 +35,8 @@ func (h *heldWatch) held() bool { return h.at > 0 }
 // mayHoldWatch reports whether a WATCH is the first of its transaction, and is unlikely to fail.
 func mayHoldWatch(c *Conn, q *call) bool {
 	return !c.pipeline.watch.held() && !c.tx.open && len(c.tx.watch) == 0 && !q.cross &&
-		len(q.args) <= maxKeptKeys && (c.standalone || !c.srv.inHandover(uint16(q.slot)))
+		len(q.args) <= maxKeptKeys &&
+		(c.standalone || !c.pipeline.forwards() && !c.srv.inHandover(uint16(q.slot)))
 }
 
 func (p *pipeline) holdWatch(q *call) {
@@ -143,12 +144,13 @@ func (tx *transaction) watchKey(op *fsm.Op, key []byte) (text string) {
 	if len(tx.watch) >= maxWatchedKeys {
 		return errTooManyWatched
 	}
-	note, absent, err := tx.observe(key)
-	if err != nil && c.standalone {
+	proxied := c.standalone || c.srv.spans()
+	note, absent, err := tx.observe(key, proxied)
+	if err != nil && proxied {
 		return resp.ErrorText(err)
 	}
 	if errors.Is(err, ErrNotOwned) && c.handover.awaitHandover(int32(slotmap.KeySlot(key))) {
-		note, absent, err = tx.observe(key)
+		note, absent, err = tx.observe(key, proxied)
 	}
 	if err != nil {
 		return c.srv.redirect(&fsm.Op{Spec: op.Spec, Slot: op.Slot}, asker{caller: &c.caller})
@@ -163,7 +165,7 @@ func (tx *transaction) watchKey(op *fsm.Op, key []byte) (text string) {
 }
 
 // observe returns the state of a key, and a watch of it if it is absent.
-func (tx *transaction) observe(key []byte) (fsm.Watch, *fsm.AbsentWatch, error) {
+func (tx *transaction) observe(key []byte, proxied bool) (fsm.Watch, *fsm.AbsentWatch, error) {
 	c := tx.c
 	if c.standalone {
 		note, err := c.srv.proxy.Watch(c.ctx, c.session.database, key)
@@ -173,7 +175,11 @@ func (tx *transaction) observe(key []byte) (fsm.Watch, *fsm.AbsentWatch, error) 
 		tx.watchedState, tx.watchedFence = c.srv.inspect.Data().StateID(), c.srv.topology.Map().Fence
 	}
 	absent := c.srv.events.Absent().Watch(c.session.database, key)
-	note, err := c.srv.shard.Watch(c.ctx, c.session.database, key)
+	watch := c.srv.shard.Watch
+	if proxied {
+		watch = c.srv.proxy.Watch
+	}
+	note, err := watch(c.ctx, c.session.database, key)
 	if err != nil || note.Exists {
 		absent.End()
 		return note, nil, err

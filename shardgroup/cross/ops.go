@@ -70,7 +70,7 @@ func (b *batch) unchanged(watches []fsm.Watch) bool {
 func (b *batch) queued(op *fsm.Op, behind *fsm.Place) reply {
 	out := b.turn.job.Request.W
 	if fsm.NeedsGroup(op.Spec, op.Args) {
-		return b.command(newCall(op, out))
+		return b.timed(op.Notes, newCall(op, out))
 	}
 	if b.c.scripter == nil {
 		b.c.scripter = b.anchor.NewScripter()
@@ -88,6 +88,20 @@ func (b *batch) queued(op *fsm.Op, behind *fsm.Place) reply {
 	}
 	b.turn.messages = append(b.turn.messages, run.Messages...)
 	return func(out *resp.Writer) { out.Append(w) }
+}
+
+// timed is command that notes, if asked to, how long the reply took to get, and its size.
+func (b *batch) timed(n *fsm.Notes, c *call) reply {
+	if n == nil || !n.Timed {
+		return b.command(c)
+	}
+	began := time.Now()
+	write := b.command(c)
+	return func(w *resp.Writer) {
+		from := w.Len()
+		write(w)
+		n.Nanos, n.ReplyBytes = int64(time.Since(began)), w.Len()-from
+	}
 }
 
 // callOfScript is the fsm.Remote of all scripts.

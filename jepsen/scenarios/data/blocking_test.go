@@ -218,10 +218,11 @@ func testQueues(t *testing.T, seed uint64, trouble func(c *sim.Cluster, rng *ran
 	})
 }
 
-// A client waits for keys in two slots, and one of these leaves its master: it is told at once that
-// the slots are apart now.
+// A client waits for keys in two slots, and one of these leaves its master: it is told at once to
+// try again, and then waits at both masters.
 func TestSlotsPartWhileAClientWaits(t *testing.T) {
 	simtest.Simulate(t, 4, 2, func(t *testing.T, c *sim.Cluster) {
+		simtest.UntilLevel(t, c, slotmap.NewestLevel)
 		first, second := "06S", "" // the first's slot is 0
 		for i := 0; second == ""; i++ {
 			if key := fmt.Sprint(i); slotmap.KeySlot([]byte(key)) == 5000 {
@@ -233,11 +234,16 @@ func TestSlotsPartWhileAClientWaits(t *testing.T) {
 			string(c.Node(1).Self()))
 		select {
 		case r := <-reply:
-			if r.Err == nil || !strings.Contains(r.Err.Error(), "CROSSSLOT") {
+			if r.Err == nil || !strings.Contains(r.Err.Error(), "TRYAGAIN") {
 				t.Errorf("answered with %s, %v", r.Value, r.Err)
 			}
 		case <-time.After(900 * time.Millisecond):
 			t.Errorf("not answered: %v", (<-reply).Err)
+		}
+		_, reply = blocked(t, c, 0, "BLPOP", first, second, "0")
+		simtest.Do(t, c, 1, "RPUSH", second, "x")
+		if r := <-reply; r.Err != nil || len(r.Value.Array()) != 2 {
+			t.Errorf("the second wait ended with %s, %v", r.Value, r.Err)
 		}
 	}, "--cluster-allow-cross-slot", "yes")
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// A command, a transaction and a script may use keys in several slots of one master, if the
+// A command, a transaction and a script may use keys in several slots, if the
 // configuration allows it. All is done or nothing, in whatever database, also when the master dies
 // in the middle.
 func TestKeysInSeveralSlots(t *testing.T) {
@@ -27,8 +27,9 @@ func TestKeysInSeveralSlots(t *testing.T) {
 		if got := simtest.Do(t, c, 0, "EVAL", script, "2", a, b); got != "1" {
 			t.Errorf("the script read %q", got)
 		}
-		simtest.Refused(t, c, 0, "CROSSSLOT", "MSET", a, "1", other, "1")
-		simtest.Refused(t, c, 0, "CROSSSLOT", "MSET", other, "1", a, "1")
+		simtest.UntilLevel(t, c, slotmap.NewestLevel)
+		simtest.Do(t, c, 0, "MSET", a, "1", other, "1")
+		simtest.Do(t, c, 0, "MSET", other, "1", a, "1")
 		simtest.Refused(t, c, 0, "MOVED", "MSET", other, "1", theirs[1], "1")
 		simtest.Do(t, c, 0, "CONFIG", "SET", "cluster-allow-cross-slot", "no")
 		simtest.Refused(t, c, 0, "CROSSSLOT", "MSET", a, "1", b, "1")

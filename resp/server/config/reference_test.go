@@ -23,7 +23,7 @@ var meanings = map[string]string{
 
 	"log-format": "`json` writes one object on each line; the others write `key=value` pairs",
 
-	"cluster-allow-cross-slot":      "allows keys in several slots of one master; see below",
+	"cluster-allow-cross-slot":      "allows keys in several slots; see below",
 	"cluster-allow-reads-when-down": "serves reads while some slot has no owner",
 	"cluster-announce-client-ipv4": "the address that clients outside are told if they come over " +
 		"IPv4; see [Behind NAT](operations.md#behind-nat)",

@@ -165,7 +165,7 @@ type Cluster struct {
 	AllowReadsWhenDown       bool
 	AllowPubSubShardWhenDown bool
 	ReplicaNoFailover        bool
-	AllowCrossSlot           bool // commands whose keys are in several slots of one group
+	AllowCrossSlot           bool // commands whose keys are in several slots
 	SlotStats                bool // the cost of each slot's commands is counted
 
 	inside networks // see IsInside
