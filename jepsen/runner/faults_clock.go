@@ -2,6 +2,7 @@ package runner
 
 import (
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/mutant"
@@ -40,13 +41,14 @@ func resetClock(d *disturber, who []int) error {
 	return forEach(who, func(i int) error { return d.cluster.SetClock(i, 0) })
 }
 
-// isOff asks a node for the time.
+// isOff asks a node for its own clock. TIME would answer the time that its group trusts.
 func (d *disturber) isOff(i int) string {
 	const enough = 5 * time.Second
 	var off time.Duration
 	if !proc.Until(settleTimeout, func() bool { // the node may not have read its file yet
-		if said := d.cluster.Call(i, "TIME").Value.Array(); len(said) == 2 {
-			off = time.Until(time.Unix(int64(said[0].Integer()), 0))
+		said := d.cluster.Info(i, "server_time_usec", "INFO", "server")
+		if micros, err := strconv.ParseInt(said, 10, 64); err == nil {
+			off = time.Until(time.UnixMicro(micros))
 		}
 		return off.Abs() > enough
 	}) {
