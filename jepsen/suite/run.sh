@@ -49,11 +49,12 @@ fetch() { # Debian's source package has the suite
 }
 
 # spread makes a copy of the suite whose keys have no hash tags, and plays that from now on.
+# unit/tracking keeps them: it expects one BCAST invalidation for a write, and each master sends one.
 spread() {
   rm -rf "$dir/spread"; mkdir "$dir/spread"
   cp -a "$source"/{runtest,src,tests} "$dir/spread"
   source=$dir/spread
-  find "$source/tests/unit" -name '*.tcl' -exec sed -i 's/{t}/<t>/g' {} +
+  find "$source/tests/unit" -name '*.tcl' ! -name tracking.tcl -exec sed -i 's/{t}/<t>/g' {} +
 }
 
 # What two connections send at the same moment runs in the order in which it came in Redis, and in
