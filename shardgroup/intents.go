@@ -31,9 +31,7 @@ func (c *committer) arrange(taken []*pending, term uint64) (ready []*pending, lo
 	}
 	intent := c.Machine().Intent()
 	if intent == nil {
-		if parked := c.queue.unpark(); len(parked) > 0 { // their intent has not counted
-			taken = append(parked, taken...)
-		}
+		c.putBack(c.queue.unpark()) // there are some if an intent has not counted
 		if !slices.ContainsFunc(taken, leads) {
 			return refuse(taken), false
 		}
