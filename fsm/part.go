@@ -20,6 +20,7 @@ import (
 const (
 	maxPartWriteBytes = 32 << 20 // of its writes, with their loans
 	maxResultBytes    = 64 << 20 // of the results of one Run
+	maxSharedBytes    = 4 << 20  // likewise, if they are of several ops
 )
 
 // Part is an open or closed part. One goroutine at a time may use it.
@@ -86,14 +87,19 @@ func (p *Part) NeedsTick() bool { return p.needsTick }
 
 // Run does encoded steps in an open part, and appends their results. judge may make a watch fail.
 func (p *Part) Run(results, steps []byte, judge func(*Watch)) ([]byte, error) {
-	e, s := Encoder{buf: results}, Step{}
+	e, s, shared := Encoder{buf: results}, Step{}, false
 	for d := (decoder{rest: steps}); len(d.rest) > 0; {
 		if d.step(&s); d.bad || p.end == nil {
 			return nil, fmt.Errorf("%w: malformed step, or a closed part", ErrCorrupt)
 		}
 		result := Result{Status: Refused}
 		if p.effects.problem == "" {
-			result = p.do(&s, judge)
+			result, shared = p.do(&s, judge), shared || s.Kind == StepShares
+			if shared && e.Size()+len(result.Reply)+len(result.Loan.Payload) > maxSharedBytes {
+				e.buf = results
+				e.result(&Result{Status: Crowded})
+				break
+			}
 			if len(p.effects.writes) > maxPartWriteBytes || p.reply.Overflowed() ||
 				e.Size()+len(result.Reply)+len(result.Loan.Payload) > maxResultBytes {
 				p.effects.problem = resp.ErrCrossLarge
@@ -116,6 +122,8 @@ func (p *Part) do(s *Step, judge func(*Watch)) Result {
 	r, key := &p.m.run, s.Args[0]
 	slot := slotmap.KeySlot(key)
 	switch {
+	case s.Kind == StepShares:
+		return Result{}
 	case s.Kind == StepClearAlarm:
 		p.alarms.change(s.Database, key, false)
 		return Result{}

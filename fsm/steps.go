@@ -23,6 +23,7 @@ const (
 	StepWatch                      // compares the key with a watch
 	StepSetAlarm                   // of the key
 	StepClearAlarm                 // likewise
+	StepShares                     // the steps from here on are of further ops: see Crowded
 )
 
 // StepFlags are the options of a command.
@@ -70,7 +71,7 @@ func (s *Step) AppendTo(b []byte) []byte {
 
 // step reads a step into s, whose memory it uses again.
 func (d *decoder) step(s *Step) {
-	*s = Step{Kind: StepKind(d.upTo(uint64(StepClearAlarm))), Database: d.database(), Args: s.Args[:0]}
+	*s = Step{Kind: StepKind(d.upTo(uint64(StepShares))), Database: d.database(), Args: s.Args[:0]}
 	for range d.count() {
 		s.Args = append(s.Args, d.bytes())
 	}
@@ -94,7 +95,7 @@ func (d *decoder) step(s *Step) {
 // Status says what became of a step. The numbers are on the bus.
 type Status uint8
 
-// The statuses. After Refused or Failed the batch must not commit.
+// The statuses. After Refused, Failed or Crowded the batch must not commit.
 const (
 	Done    Status = iota
 	Refused        // a slot is not served here
@@ -103,6 +104,7 @@ const (
 	Changed        // the watched key has
 	Waited         // the reply is the id behind which the command waits
 	Lacks          // the command is undone, and needs loans of Result.Keys too
+	Crowded        // the only result of a Run whose ops have too large results together
 )
 
 // Result is what became of a step.
@@ -130,7 +132,7 @@ func (e *Encoder) result(r *Result) {
 // Decode reads the result with which b begins, or returns ErrCorrupt. The result aliases b.
 func (r *Result) Decode(b []byte) (rest []byte, err error) {
 	d := decoder{rest: b}
-	r.Status, r.Reply = Status(d.upTo(uint64(Lacks))), d.bytes()
+	r.Status, r.Reply = Status(d.upTo(uint64(Crowded))), d.bytes()
 	r.Errors, r.Slots = int(d.upTo(math.MaxInt32)), int(d.upTo(slotmap.SlotCount))
 	switch r.Status {
 	case Lent:

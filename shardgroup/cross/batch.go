@@ -37,6 +37,7 @@ type batch struct {
 	name   fsm.Batch
 	began  time.Time // or when a part last opened
 	bytes  int       // of steps and results
+	ops    int       // that were begun
 
 	known  []*part // of the groups that were looked up
 	parts  []*part // those that have been sent a step
@@ -46,15 +47,17 @@ type batch struct {
 	clock  opClock
 
 	spoiled bool  // some turn is
+	crowded bool  // see fsm.Crowded
 	failure error // of a group
 }
 
 // part is a group's share of a batch.
 type part struct {
-	id    slotmap.GroupID
-	group Group
-	steps []byte
-	asked []*asked // one for each of steps
+	id     slotmap.GroupID
+	group  Group
+	steps  []byte
+	asked  []*asked // one for each of steps
+	shared bool     // those are of several ops
 
 	open     bool // it was asked to open
 	unopened bool // and has failed to
@@ -98,11 +101,11 @@ func (c *Coordinator) newBatch(ctx context.Context) *batch {
 }
 
 // intact reports whether the batch can still commit.
-func (b *batch) intact() bool { return !b.spoiled && b.failure == nil }
+func (b *batch) intact() bool { return !b.spoiled && !b.crowded && b.failure == nil }
 
 func (b *batch) hasRoom() bool {
-	return b.intact() &&
-		(len(b.turns) == 0 || b.bytes < gatherBytes && time.Since(b.began) < gatherTime)
+	return b.intact() && (len(b.turns) == 0 ||
+		b.ops < b.c.mostOps && b.bytes < gatherBytes && time.Since(b.began) < gatherTime)
 }
 
 // fails notes the first error of a group. err may be nil.
@@ -138,6 +141,7 @@ func (b *batch) take(j *Job) {
 	t := &turn{job: j}
 	b.turns, b.turn = append(b.turns, t), t
 	for ; t.ran < len(ops) && (t.ran == 0 || b.hasRoom()); t.ran++ {
+		b.ops++
 		b.clock.begin()
 		t.replies = append(t.replies, b.op(&ops[t.ran]))
 	}
@@ -223,11 +227,24 @@ func (b *batch) send(group slotmap.GroupID, s *fsm.Step) *asked {
 	case p == nil:
 		b.refuse("")
 	default:
+		p.share(a)
 		before := len(p.steps)
 		p.steps, p.asked = s.AppendTo(p.steps), append(p.asked, a)
 		b.bytes += len(p.steps) - before
 	}
 	return a
+}
+
+// share tells the part if the next step is not of the same op as those that wait.
+func (p *part) share(next *asked) {
+	if p.shared || len(p.asked) == 0 {
+		return
+	}
+	if last := p.asked[len(p.asked)-1]; last.turn != nil &&
+		(last.turn != next.turn || last.op != next.op) {
+		s := fsm.Step{Kind: fsm.StepShares, Args: [][]byte{nil}}
+		p.steps, p.asked, p.shared = s.AppendTo(p.steps), append(p.asked, &asked{}), true
+	}
 }
 
 // flush has the parts do their steps, and reports whether the batch is still intact.
@@ -291,6 +308,9 @@ func (b *batch) takeResults(p *part) {
 		switch rest, err = a.Decode(rest); {
 		case err != nil:
 			b.fails(err)
+		case a.Status == fsm.Crowded:
+			b.crowded = true
+			return
 		case a.turn == nil:
 		case a.Status == fsm.Refused:
 			b.spoil(a.turn, a.op, "")
@@ -301,5 +321,5 @@ func (b *batch) takeResults(p *part) {
 	if len(rest) > 0 {
 		b.fails(errResults)
 	}
-	p.steps, p.asked, p.results = p.steps[:0], p.asked[:0], nil
+	p.steps, p.asked, p.shared, p.results = p.steps[:0], p.asked[:0], false, nil
 }

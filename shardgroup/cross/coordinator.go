@@ -2,6 +2,7 @@ package cross
 
 import (
 	"context"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -57,6 +58,7 @@ type Coordinator struct {
 	// Only Run's goroutine uses the rest.
 	waiters   waiters
 	scripter  *fsm.Scripter
+	mostOps   int // in a batch; it halves when one is crowded, and doubles when one had room
 	doublings int
 	failed    time.Time // when doublings last changed
 }
@@ -64,7 +66,8 @@ type Coordinator struct {
 // New returns a Coordinator. It does nothing until Run is called.
 func New(d Deps) *Coordinator {
 	return &Coordinator{dep: d, wake: make(chan struct{}, 1), waiters: newWaiters(d.Map),
-		turn: make(chan struct{}, 1), slow: map[slotmap.GroupID]bool{}, heard: map[Group]bool{}}
+		turn: make(chan struct{}, 1), slow: map[slotmap.GroupID]bool{}, heard: map[Group]bool{},
+		mostOps: math.MaxInt}
 }
 
 // Stats returns the counters.
@@ -191,6 +194,9 @@ func (c *Coordinator) conclude(b *batch) {
 			c.listen(b.ctx, p.group)
 		}
 	}
+	if b.ops >= c.mostOps && b.bytes < gatherBytes {
+		c.mostOps *= 2
+	}
 	if c.doublings > 0 && time.Since(c.failed) > calmTime {
 		c.doublings, c.failed = c.doublings-1, time.Now()
 	}
@@ -198,6 +204,9 @@ func (c *Coordinator) conclude(b *batch) {
 
 // takeOut deals with the ops that have spoiled a batch, and returns the jobs to run again.
 func (c *Coordinator) takeOut(b *batch) (again []*Job) {
+	if b.crowded {
+		c.mostOps = max(b.ops/2, 1)
+	}
 	for _, t := range b.turns {
 		switch j := t.job; {
 		case t.spoiled && t.spoiledAt == 0 && t.problem == "":

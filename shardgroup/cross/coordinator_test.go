@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -223,5 +224,24 @@ func TestReadsLogNothingAndNeedProof(t *testing.T) {
 	r.other.fails = map[Ending]bool{Confirm: true}
 	if got := r.do("EXISTS|a|b")[0]; got != "sent back" {
 		t.Errorf("without a proof: %s", got)
+	}
+}
+
+// The limit on replies is one for each op, however many share a batch.
+func TestLargeRepliesOfManyOps(t *testing.T) {
+	r := newRig(t)
+	r.do("SETRANGE|a|2097151|x")
+	for i, got := range r.do(slices.Repeat([]string{"MGET|a|b"}, 40)...) {
+		if !strings.HasPrefix(got, "*2 $2097152 ") {
+			t.Errorf("op %d: %.60q", i, got)
+		}
+	}
+	const count = "EVAL|return redis.call('INCR','b')|0"
+	got := r.do(count, "MGET|a|a|a|b", "MGET|a|b", count)
+	if got[0] != ":1" || !strings.HasSuffix(got[1], "x $1 1") || got[3] != ":2" {
+		t.Errorf("beside writes: %.20q", got)
+	}
+	if got := r.do("MGET|a|b", "MGET|b"+strings.Repeat("|a", 33))[1]; got != "-"+resp.ErrCrossLarge {
+		t.Errorf("one op above the limit: %.60q", got)
 	}
 }

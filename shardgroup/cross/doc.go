@@ -35,7 +35,7 @@
 // If the coordinator does not learn whether its decision counts, it ends the jobs' tunnels, and the
 // proxies ask for the receipts. A job that needs a group without a leader is sent back at once, so
 // it delays no other. An op that is refused or exceeds a limit is taken out, and the batch is
-// evaluated again.
+// evaluated again. So it is, with fewer ops, if their results are too large together.
 //
 // Two coordinators may run while the map changes. Their parts time out if they wait for each other.
 // Time-outs and the choice of the anchor affect only progress. jepsen/model checks this protocol.
