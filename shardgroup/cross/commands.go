@@ -214,7 +214,7 @@ func (b *batch) ends(c *call, found *asked) bool {
 }
 
 // byStream evaluates XREAD or XREADGROUP. An error of one stream is the whole reply, so a command
-// that writes tries all streams first.
+// that writes tries all streams first. An XREAD that has waited passes over other kinds of values.
 func (b *batch) byStream(c *call) reply {
 	each := func(flags fsm.StepFlags) (all []*asked, failed *asked) {
 		for _, at := range c.keys {
@@ -226,7 +226,8 @@ func (b *batch) byStream(c *call) reply {
 		}
 		return all, failed
 	}
-	if c.spec.Flags.Has(command.Write) {
+	writes := c.spec.Flags.Has(command.Write)
+	if writes {
 		if _, failed := each(fsm.StepTries); failed != nil {
 			return failed.write
 		}
@@ -239,7 +240,7 @@ func (b *batch) byStream(c *call) reply {
 	switch {
 	case !b.intact():
 		return nothing
-	case failed != nil:
+	case failed != nil && (writes || b.turn.job.waiter == nil):
 		return failed.write
 	}
 	var streams [][]byte

@@ -245,3 +245,18 @@ func TestLargeRepliesOfManyOps(t *testing.T) {
 		t.Errorf("one op above the limit: %.60q", got)
 	}
 }
+
+func TestWaitingXReadPassesOverOtherKinds(t *testing.T) {
+	r := newRig(t)
+	op := fsm.Op{Args: bytes.Fields([]byte("XREAD BLOCK 0 STREAMS a b $ $")), Slot: fsm.ManySlots,
+		Waits: true}
+	op.Spec, _ = r.table.Resolve(op.Args)
+	c := client{&resp.Writer{}, make(chan string, 1)}
+	r.Submit([]*Job{{Request: &fsm.Request{Ops: []fsm.Op{op}, W: c.w}, Client: c}})
+	<-c.told // that it waits
+	r.do("SET|a|1", "XADD|b|1-1|f|v")
+	r.note(func() { r.reset = true })
+	if got := <-c.told; got != "*1 *2 $1 b *1 *2 $3 1-1 *2 $1 f $1 v" {
+		t.Errorf("got %q", got)
+	}
+}
