@@ -33,5 +33,6 @@
 //
 // A view shares either applying or the lock of one slot. So the applier may lock further slots, in
 // any order, while it holds some. Copying keys, for a long read or an export, needs both kinds of
-// lock; it holds applying exclusively, as the applier does.
+// lock; it holds applying exclusively, as the applier does. So do an evaluation and an open part,
+// which keeps its locks while messages travel (lock.go).
 package fsm

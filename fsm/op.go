@@ -129,7 +129,7 @@ type Watch struct {
 	// acknowledging, changes the value but not the revision, since WATCH must not notice it. An
 	// entry may carry a digest from LevelSecond on.
 	Digest uint64
-	// ID names the watch in the proxy of a standalone port; else it is 0. It is not logged.
+	// ID names the watch in the proxy that has made it; else it is 0. It is not logged.
 	ID uint64
 }
 

@@ -11,7 +11,7 @@ import (
 //
 //	step:    kind, database, arguments, and by its kind:
 //	         a command: flags, loans if flagged; a loan: share; a watch: exists, revision, id
-//	result:  status, reply as a string, count; and by its status: a loan, or keys as arguments
+//	result:  status, reply as a string, errors, slots; by its status: a loan, or keys as arguments
 
 // StepKind says what a step does. The numbers are on the bus.
 type StepKind uint8

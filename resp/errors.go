@@ -131,7 +131,7 @@ const (
 		"{user1}:mail, have one master and no such limit"
 )
 
-// Errors of a standalone port. The command did not run.
+// Errors of forwarded commands. The command did not run.
 const (
 	ErrNoMaster = "NOTRUN no master was reached within standalone-timeout; this command did " +
 		"not run and may be sent again"

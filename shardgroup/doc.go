@@ -23,6 +23,7 @@
 //     timekeeper (clock.go) with wrong clocks, and holdWatcher (hold.go) with an entry at which the
 //     process dies.
 //   - tunnels.go tells how a write that another node has forwarded runs exactly once.
+//   - parts.go and intents.go have the group's side of batches across groups (package cross).
 //
 // Invariants:
 //   - A request is answered from an applied entry or not at all: what certainly never will be
@@ -33,4 +34,6 @@
 // Lock order: inflight.mu, then tunnels.mu, then queue.mu. The first and the last are not held
 // while calling into the machine or the replica. A request's owner may be told its outcome while
 // inflight.mu is held: the callback must return at once, and take neither (pending.tell).
+// An open part holds the stateLock and the machine's locks between its calls, each of which takes
+// Part.mu. tunnels.mu comes after Part.mu.
 package shardgroup

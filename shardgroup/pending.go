@@ -46,7 +46,7 @@ func finishAll(ps []*pending, err error) {
 type queue struct {
 	mu       sync.Mutex // guards what follows
 	items    []*pending
-	parked   []*pending // they wait for the settlement of the intent: see parts.go
+	parked   []*pending // they wait for the settlement of the intent: see intents.go
 	spare    []*pending // memory for items
 	need     int        // requests that complete an entry; 0: one is being made or in flight
 	counting bool       // countArrivals was called since the last arm

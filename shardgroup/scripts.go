@@ -48,7 +48,7 @@ var errScriptsRun = errors.New("scripts are being evaluated")
 // stateLock keeps the state unchanged from the evaluation of scripts until their entry is applied.
 // The leader's own entries need it too, even if they change no key. Otherwise, where keys expire
 // all the time, a tick would come in between again and again, and a long script would have to be
-// evaluated anew each time, also after it was killed.
+// evaluated anew each time, also after it was killed. A part holds the lock likewise (parts.go).
 type stateLock chan struct{} // capacity 1
 
 // lockWithin takes the lock, and reports whether it got it within limit.

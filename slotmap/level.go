@@ -66,6 +66,7 @@ const (
 	//   - Consumers of streams are made and seen when they ask in vain, and have an active time.
 	//   - The calls of a backup (shardgroup/backup).
 	//   - Pauses of expiry, in the map, in ticks and in snapshots (fsm/pause.go).
+	//   - Batches across groups, in entries and snapshots (fsm/records.go), and their calls.
 	LevelThird Level = 3
 
 	// BaseLevel is known to every build that can run beside this one, so what it adds is written

@@ -152,8 +152,8 @@ func (h *handoverWait) awaitHandover(slot int32) bool {
 }
 
 // awaitOwner waits until the map names the new owner of a slot that has left this group, and
-// returns the redirection, or CROSSSLOT if the slots now have different owners. A group releases a
-// slot before the map names the next owner.
+// returns the redirection, or the error of afterMove if the slots now have different owners. A
+// group releases a slot before the map names the next owner.
 func (h *handoverWait) awaitOwner(slots []uint16) (text string) {
 	c := h.c
 	for began := time.Now(); ; {

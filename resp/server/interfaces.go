@@ -53,8 +53,8 @@ type Shard interface {
 	Held() bool
 }
 
-// Proxy runs the ops of standalone ports at the masters of their keys, wherever those are. It waits
-// through failovers and migrations, for standalone-timeout at most.
+// Proxy runs the ops of standalone ports, and those across masters, at the masters of their keys.
+// It waits through failovers and migrations, for standalone-timeout at most.
 type Proxy interface {
 	// Submit answers every op of each request into r.W, in order, reads included, and sets the
 	// offsets of its Places. Then it calls tell[i](nil), from any goroutine, maybe before Submit

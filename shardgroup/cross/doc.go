@@ -129,6 +129,6 @@ type Client interface {
 type Stats struct {
 	Batches uint64 // that were committed, or have only read
 	Ops     uint64 // in those
-	Aborts  uint64 // batches that were given up, or whose outcome was not learned
+	Aborts  uint64 // batches that were given up or evaluated again, or whose outcome is unknown
 	Waiters int    // blocked commands, now
 }

@@ -30,7 +30,7 @@
 // (leaders.go). It also asks when a link has gone silent. Neither needs the metadata group.
 //
 // A blocking command stays a job for as long as its client waits, and is renewed wherever its keys
-// are (waits.go). A WATCH lives in the session that has answered it, and fails in any other
+// are (waits.go). A WATCH lives in the session that has answered it, and fails once that has ended
 // (watch.go).
 //
 // # Across groups
@@ -38,7 +38,8 @@
 // An op that needs several groups is a piece for the anchor's leader, whose coordinator runs it
 // (crossing.go; package cross tells how). So is one whose script has reached for the keys of
 // another group (reaching.go), and a pipeline that would be many pieces. The coordinator uses this
-// node's links to run its parts (parts.go).
+// node's links to run its parts (parts.go). Ops of the cluster port come here too if they may cross
+// (resp/server/across.go).
 //
 // # Memory
 //
@@ -53,7 +54,8 @@
 // its request without the lock. No callback of a client, and nothing of a group, is called under
 // it. Outcomes may come under a group's locks, so they submit nothing: the next piece is left to
 // the goroutine of the stalled jobs. A waiter's lock comes before Proxy.mu, and that before
-// session.mu.
+// session.mu. An open part takes session.mu to judge a watch, so nothing waits for a slot's lock
+// under it.
 package forward
 
 import (
