@@ -22,6 +22,7 @@ import (
 func allowed() map[string]string {
 	return map[string]string{
 		"export.go:range over a map": "a sum, for the leader of a slot that moves",
+		"lock.go:select":             "TryLock, which only reads use",
 		"view.go:select":             "reads wait for a script; nothing is applied there",
 
 		"keyspace/absent.go:range over a map": "counts that are not replicated; no order matters",

@@ -7,12 +7,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/redoubtdb/redoubt/fsm"
 )
 
 func somePendings(n int) []*pending {
 	ps := make([]*pending, n)
 	for i := range ps {
-		ps[i] = &pending{done: make(chan error, 1)}
+		ps[i] = &pending{req: &fsm.Request{}, done: make(chan error, 1)}
 	}
 	return ps
 }
@@ -175,7 +177,7 @@ func TestQueueLosesNothing(t *testing.T) {
 	for range adders {
 		wg.Go(func() {
 			for range each {
-				p := &pending{done: make(chan error, 1)}
+				p := &pending{req: &fsm.Request{}, done: make(chan error, 1)}
 				if entry, _ := q.add(p); len(entry) > 0 {
 					made <- entry
 				}
@@ -215,7 +217,7 @@ func TestExpireAfterPauses(t *testing.T) {
 		for _, pause := range []time.Duration{0, time.Millisecond, limit / expiryChecks,
 			time.Second, time.Hour} {
 			time.Sleep(pause)
-			p := &pending{done: make(chan error, 1), since: time.Now()}
+			p := &pending{req: &fsm.Request{}, done: make(chan error, 1), since: time.Now()}
 			if _, ok := g.queue.add(p); !ok {
 				t.Fatal("the queue is closed")
 			}

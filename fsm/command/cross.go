@@ -162,10 +162,7 @@ func (c *Ctx) Borrow(l *Loan) {
 	if expire != 0 {
 		expire = max(expire, c.Now)
 	}
-	c.DictOf(l.Key).Put(l.Key, r.value, expire)
+	c.putLoan(l.Key, r.value, expire)
 }
-
-// GiveBack deletes the copy of a key, whatever the command has made of it.
-func (c *Ctx) GiveBack(l *Loan) { c.DictOf(l.Key).Delete(l.Key) }
 
 func (c *Ctx) borrows(key []byte) bool { return c.Borrowed != nil && c.Borrowed(key) }

@@ -247,6 +247,12 @@ func (c *Ctx) put(key []byte, v keyspace.Value, ms int64, e Event) {
 	c.Notify(e, key)
 }
 
+// putLoan stores the copy of a borrowed key, without an event. A read may borrow too.
+func (c *Ctx) putLoan(key []byte, v keyspace.Value, ms int64) { c.DictOf(key).Put(key, v, ms) }
+
+// GiveBack deletes the copy of a borrowed key, whatever the command has made of it.
+func (c *Ctx) GiveBack(l *Loan) { c.DictOf(l.Key).Delete(l.Key) }
+
 // PutString stores a copy of the string b at key with the expire time ms, 0 for none.
 func (c *Ctx) PutString(key, b []byte, ms int64, e Event) {
 	c.mustApply()
