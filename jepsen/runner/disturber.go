@@ -137,7 +137,7 @@ func (d *disturber) strike(ctx context.Context, name string) (f report.Fault, er
 	}
 	if err == nil &&
 		(kind.is(sparesMajority) || voters != nil && leavesMajorities(voters, d.away(active))) {
-		err = d.takesWrites(ctx, hasKind(name, func(k faultKind) bool { return k.is(splits) }))
+		err = d.takesWrites(ctx, name)
 		f.Writes = time.Since(d.began)
 	}
 	for _, a := range active {
@@ -150,7 +150,7 @@ func (d *disturber) strike(ctx context.Context, name string) (f report.Fault, er
 		err = errors.Join(err, a.undo(d, a.who))
 	}
 	if undone := time.Now(); err == nil {
-		err = d.takesWrites(ctx, false)
+		err = d.takesWrites(ctx, "")
 		f.Recovery = time.Since(undone)
 		err = errors.Join(err, d.settle())
 	}

@@ -74,12 +74,12 @@ func leavesMajorities(groups [][]string, hit []string) bool {
 }
 
 // takesWrites waits until every slot that clients use takes a write.
-func (d *disturber) takesWrites(ctx context.Context, split bool) error {
+func (d *disturber) takesWrites(ctx context.Context, fault string) error {
 	errs := make([]error, workload.Tags)
 	var probes sync.WaitGroup
 	for i := range workload.Tags {
 		probes.Go(func() {
-			if tag := workload.Tag(i); !d.probeSlot(ctx, tag, split) {
+			if tag := workload.Tag(i); !d.probeSlot(ctx, tag, fault) {
 				errs[i] = fmt.Errorf("the slot of %s takes no writes, though it has a majority", tag)
 			}
 		})
@@ -91,8 +91,11 @@ func (d *disturber) takesWrites(ctx context.Context, split bool) error {
 // probeSlot reports whether the slot of a tag takes a write within settleTimeout. Two clients try:
 // one that soon gives up a node that hangs, and one that waits for the answers of a busy machine.
 // If the network is split it excuses a slot whose hand-over is stuck: nobody can say whose it is
-// until the split is over.
-func (d *disturber) probeSlot(ctx context.Context, tag string, split bool) bool {
+// until the split is over. Nor can a master learn the outcome of a batch, if no node reaches both
+// it and the anchor. fault names what goes on, if anything does.
+func (d *disturber) probeSlot(ctx context.Context, tag, fault string) bool {
+	split := fault != "" && hasKind(fault, func(k faultKind) bool { return k.is(splits) })
+	whole := split && hasKind(fault, func(k faultKind) bool { return k.name == "split" })
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // ends the other client
 	began, took := time.Now(), make(chan bool, 2)
@@ -102,7 +105,8 @@ func (d *disturber) probeSlot(ctx context.Context, tag string, split bool) bool 
 			defer c.Close()
 			took <- proc.Until(settleTimeout, func() bool {
 				return ctx.Err() != nil || c.Do(ctx, "SET", "probe:"+tag, "x").Outcome == client.Done ||
-					split && time.Since(began) > handOverLimit && d.changesHands(tag)
+					split && time.Since(began) > handOverLimit &&
+						(d.changesHands(tag) || whole && d.awaitsAnchor())
 			})
 		}()
 	}
@@ -112,6 +116,19 @@ func (d *disturber) probeSlot(ctx context.Context, tag string, split bool) bool 
 // handOverLimit is how long a slot may change hands. After that its former master takes it back, if
 // it reaches most nodes.
 const handOverLimit = 6 * time.Second
+
+// awaitsAnchor reports whether some node has had pending slots for seconds.
+func (d *disturber) awaitsAnchor() bool {
+	for i := range d.cluster.Len() {
+		info := d.cluster.Call(i, "INFO", "forwarding").Value.String()
+		_, rest, _ := strings.Cut(info, "cross_pending_ms:")
+		var ms int64
+		if _, err := fmt.Sscan(rest, &ms); err == nil && ms > handOverLimit.Milliseconds()/2 {
+			return true
+		}
+	}
+	return false
+}
 
 // changesHands reports whether a tag's slot has left its master for another one, which has not got
 // it yet.

@@ -3,10 +3,12 @@ package forward
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/redoubtdb/redoubt/fsm"
 	"github.com/redoubtdb/redoubt/shardgroup"
+	"github.com/redoubtdb/redoubt/shardgroup/bus"
 	"github.com/redoubtdb/redoubt/shardgroup/cross"
 	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -18,6 +20,9 @@ import (
 // callOutcome asks an anchor whether it has committed a batch. Its body is: group, number.
 const callOutcome = "cross.outcome"
 
+// methodOutcome has another node make that call. Its body is: anchor, and then that of the call.
+const methodOutcome = "cross.relay"
+
 func (p *Proxy) openCoordinator() {
 	p.coordinator = cross.New(cross.Deps{
 		Map: p.dep.Map, NodeTimeout: p.dep.NodeTimeout, Anchor: p.anchor, Group: p.participant,
@@ -27,6 +32,7 @@ func (p *Proxy) openCoordinator() {
 	p.handlers.Store(callEnd, handler(serveEnd))
 	p.handlers.Store(callAlarms, handler(serveAlarms))
 	p.handlers.Store(callOutcome, handler(serveOutcome))
+	p.dep.Bus.Handle(methodOutcome, p.relayOutcome)
 }
 
 // HoldBatches is cross.Coordinator.Hold.
@@ -117,8 +123,13 @@ func (p *Proxy) watchIntents() {
 // left the cluster has settled its batches (shardgroup/last_slots.go), unless it was lost.
 func (p *Proxy) outcome(ctx context.Context, with slotmap.GroupID, b fsm.Batch) (bool, error) {
 	fence := p.dep.Map().Fence // read first, so that Call's map is no older
-	answer, err := p.Call(ctx, b.Anchor, callOutcome,
-		appendNumbers(appendString(nil, string(with)), b.Number))
+	body := appendNumbers(appendString(nil, string(with)), b.Number)
+	direct, cancel := context.WithTimeout(ctx, p.dep.NodeTimeout())
+	defer cancel()
+	answer, err := p.Call(direct, b.Anchor, callOutcome, body)
+	if err != nil && !errors.Is(err, errNoGroup) {
+		answer, err = p.askThroughOthers(ctx, append(appendString(nil, string(b.Anchor)), body...))
+	}
 	if errors.Is(err, errNoGroup) && fence >= b.Fence {
 		p.dep.Logger.Warn("a batch across masters is aborted here, since its anchor has left the "+
 			"cluster", "anchor", b.Anchor, "batch", b.Number)
@@ -129,6 +140,41 @@ func (p *Proxy) outcome(ctx context.Context, with slotmap.GroupID, b fsm.Batch) 
 	d := decoder{rest: answer}
 	committed := d.bool()
 	return committed, d.end()
+}
+
+// askThroughOthers has all other nodes ask the anchor, since only the link to it may be cut. It
+// returns the first answer.
+func (p *Proxy) askThroughOthers(ctx context.Context, body []byte) ([]byte, error) {
+	var askers sync.WaitGroup
+	defer askers.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	nodes := p.dep.Map().Nodes()
+	answers := make(chan []byte, len(nodes))
+	for _, node := range nodes {
+		if node.ID == p.dep.Self() {
+			continue
+		}
+		askers.Go(func() {
+			if answer, err := p.dep.Bus.Call(ctx, node.ServerID(), methodOutcome, body); err == nil {
+				answers <- answer
+			}
+		})
+	}
+	select {
+	case answer := <-answers:
+		return answer, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (p *Proxy) relayOutcome(ctx context.Context, _ bus.Identity, body []byte) ([]byte, error) {
+	d := decoder{rest: body}
+	anchor := slotmap.GroupID(d.bytes())
+	ctx, cancel := context.WithTimeout(ctx, 2*p.dep.NodeTimeout())
+	defer cancel()
+	return p.Call(ctx, anchor, callOutcome, d.rest)
 }
 
 func serveOutcome(ctx context.Context, s *session, body []byte) ([]byte, error) {

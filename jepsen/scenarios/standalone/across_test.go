@@ -213,3 +213,13 @@ func TestScatteredPipeline(t *testing.T) {
 		takesAtMost(t, 5*time.Second, count)
 	})
 }
+
+// Only the link to the anchor is cut, so a master learns the outcome through another node.
+func TestOutcomeThroughAnotherNode(t *testing.T) {
+	simtest.Simulate(t, 3, 3, func(t *testing.T, c *sim.Cluster) {
+		masters := simtest.AnchorAndOthers(c)
+		key := keyAt(c, masters[1], "k")
+		simtest.SetUnsettled(t, c, masters[0], masters[1], keyAt(c, masters[0], "own"), key)
+		takesAtMost(t, 4*time.Second, func() { onClusterPort(t, c, masters[1]).gets("new", "GET", key) })
+	}, sim.Standalone()...)
+}
