@@ -68,12 +68,14 @@ const (
 	//   - Pauses of expiry, in the map, in ticks and in snapshots (fsm/pause.go).
 	//   - Batches across groups, in entries and snapshots (fsm/records.go), and their calls.
 	LevelThird Level = 3
+	// LevelFourth is that of release 0.4.0. What it adds is listed here, a line each.
+	LevelFourth Level = 4
 
 	// BaseLevel is known to every build that can run beside this one, so what it adds is written
 	// without asking. A new node begins there, which lets it join a cluster of any such build.
 	BaseLevel = LevelSecond
 	// NewestLevel is the newest one that this build knows.
-	NewestLevel = LevelThird
+	NewestLevel = LevelFourth
 )
 
 // Allows reports whether what a level adds may be used in the cluster yet. The answer turns from no

@@ -1,4 +1,4 @@
-# In the root of a checkout: docker build -f deploy/docker/Dockerfile -t redoubt:0.3.0 .
+# In the root of a checkout: docker build -f deploy/docker/Dockerfile -t redoubt:0.4.0 .
 FROM golang:1.27 AS build
 WORKDIR /src
 COPY . .

@@ -68,7 +68,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: redoubt
-          image: redoubt:0.3.0
+          image: redoubt:0.4.0
           args:
             # By these names the pods find each other when all come back under new addresses.
             - --cluster-announce-hostname
@@ -155,7 +155,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: create
-          image: redoubt:0.3.0
+          image: redoubt:0.4.0
           args:
             - redoubt-cluster
             - create

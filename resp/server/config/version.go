@@ -8,7 +8,7 @@ import (
 )
 
 // Version is the version of Redoubt.
-const Version = "0.3.0"
+const Version = "0.4.0"
 
 // VersionLine returns what a program prints for --version. It begins as that of redis-server does.
 // Program is the part of the name after "redoubt-".
