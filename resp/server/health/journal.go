@@ -231,6 +231,7 @@ func changes(before, now *slotmap.Map) (events []Event) {
 		old := before.Group(g.ID).Master()
 		if old != "" && g.Leader != "" && g.Leader != old {
 			tell(Note, "%s is master in place of %s.", addrIn(now, g.Leader), addrIn(before, old))
+			events[len(events)-1].Replaced = old
 		}
 	}
 	for _, g := range now.Migrations() {

@@ -162,4 +162,7 @@ type Event struct {
 	Level Level     `json:"level"`
 	Code  Code      `json:"code,omitempty"` // of a finding that has begun or ended
 	Text  string    `json:"text"`
+
+	// Replaced is the former master, if the event is that another node has taken over.
+	Replaced slotmap.NodeID `json:"replaced,omitempty"`
 }
