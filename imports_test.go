@@ -121,7 +121,7 @@ func rules() map[string][]string {
 			"persistence/rdb", "resp/client", "slotmap"},
 		"cmd/redoubt-cluster/follow": {"cmd/redoubt-cluster/access", "cmd/redoubt-cluster/show",
 			"cmd/redoubt-cluster/target", "fsm/command", "persistence/aof", "persistence/rdb",
-			"resp/client", "slotmap"},
+			"resp/client", "slotmap", "cmd/redoubt-cluster/load"},
 		"cmd/redoubt-cluster/local": {"cmd/redoubt-cluster/access", "cmd/redoubt-cluster/show",
 			"resp/server/config"},
 		"cmd/redoubt-cluster/operate": {"cmd/form", "cmd/redoubt-cluster/access",
