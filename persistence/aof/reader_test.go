@@ -40,6 +40,14 @@ func TestReader(t *testing.T) {
 		{getK + "*1\r\n$2000000000\r\nx", []string{"GET k"}, 20, ErrTruncated},
 		{getK + "GET k\r\n", []string{"GET k"}, 20, ErrCorrupt},
 		{getK + "\x00\x00", []string{"GET k"}, 20, ErrCorrupt},
+		{"*2\n$3\nGET\n$1\nk\n", nil, 0, ErrCorrupt},
+		{"#TS:1\r*1\r$1\rx\r", nil, 0, ErrCorrupt},
+		{"#TS:1\x00\x00\r\n" + getK, nil, 0, ErrCorrupt},
+		{"* a list", nil, 0, ErrCorrupt},
+		{"*1\r\nGET", nil, 0, ErrCorrupt},
+		{"*1\r\n$3\x00\x00", nil, 0, ErrCorrupt},
+		{"*1\r\n$3\r\nG\x00\x00\x00\x00", nil, 0, ErrCorrupt},
+		{"*1\r\n$99999999999", nil, 0, ErrCorrupt},
 		{"*0\r\n", nil, 0, ErrCorrupt},
 		{"*1\r\n:1\r\n", nil, 0, ErrCorrupt},
 	} {
@@ -55,9 +63,10 @@ func FuzzReader(f *testing.F) {
 	f.Add([]byte("#TS:1\r\n" + getK + getK[:7]))
 	f.Add([]byte("*4\r\n$4\r\nXADD\r\n$1\r\ns\r\n$6\r\nMAXLEN\r\n$1\r\n=\r\n"))
 	f.Fuzz(func(t *testing.T, input []byte) {
-		whole, end, _ := readAll(bytes.NewReader(input))
-		pieces, offset, _ := readAll(iotest.OneByteReader(bytes.NewReader(input)))
-		if !slices.Equal(whole, pieces) || end != offset {
+		whole, end, err := readAll(bytes.NewReader(input))
+		pieces, offset, late := readAll(iotest.OneByteReader(bytes.NewReader(input)))
+		if !slices.Equal(whole, pieces) || end != offset ||
+			errors.Is(err, ErrCorrupt) != errors.Is(late, ErrCorrupt) {
 			t.Errorf("%q up to %d at once, %q up to %d byte by byte", whole, end, pieces, offset)
 		}
 		if args, err := NewReader(bytes.NewReader(input), 0).Next(); err == nil {
@@ -76,6 +85,9 @@ func TestRewrite(t *testing.T) {
 		"XADD s IDMP p i * f v":                  "",
 		"XADD s * IDMP a b c":                    "XADD s * IDMP a b c",
 		"XADD idmp MAXLEN 1 1-1 idmpauto a b c":  "XADD idmp MAXLEN 1 1-1 idmpauto a b c",
+		"XADD s MAXLEN = 5 limit 9 1-1 LIMIT 2":  "XADD s MAXLEN = 5 1-1 LIMIT 2",
+		"XTRIM limit LIMIT 9 MINID = 5 ACKED":    "XTRIM limit MINID = 5 ACKED",
+		"XTRIM s MAXLEN = 5 LIMIT 0":             "XTRIM s MAXLEN = 5",
 		"XCFGSET s IDMP-DURATION 1":              "",
 		"XIDMPRECORD s producer name 1799000-15": "",
 	} {

@@ -2,6 +2,7 @@ package replay
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha1"
 	"encoding/hex"
 	"errors"
@@ -219,6 +220,9 @@ func (s *scanner) readCommands(r *aof.Reader, size int64) error {
 			if real := s.Names.Translate(args); real != nil {
 				args = real
 			}
+		}
+		if errors.Is(err, aof.ErrTruncated) {
+			err = cmp.Or(r.CheckCut(), err)
 		}
 		switch {
 		case multi >= 0 && (err == io.EOF || errors.Is(err, aof.ErrTruncated)):
