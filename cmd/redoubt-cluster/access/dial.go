@@ -36,6 +36,8 @@ var (
 		"give the right one with -a, or in the environment as " + PasswordVariable)
 	// ErrLoading is returned when a node has started, and still reads its files.
 	ErrLoading = errors.New("it is still loading its data")
+	// ErrMaxClients is returned when a server turns the connection away because of maxclients.
+	ErrMaxClients = errors.New("turns new clients away: it has reached maxclients")
 	// ErrNotANode is returned when what answers is not the cluster port of a Redoubt node.
 	ErrNotANode = errors.New("name the cluster port of a Redoubt node")
 	// ErrSeveralClusters is returned when the named nodes are not in the same cluster.
@@ -89,14 +91,33 @@ func (a *Access) open(
 func (a *Access) connect(ctx context.Context, addr string) (net.Conn, error) {
 	dialer := &net.Dialer{Timeout: dialTimeout}
 	nc, err := dialer.DialContext(ctx, "tcp", addr)
-	if err != nil || a.config == nil {
-		return nc, err
+	if err != nil {
+		return nil, err
+	}
+	if nc = (&admission{Conn: nc}); a.config == nil {
+		return nc, nil
 	}
 	config := a.config.Clone()
 	if config.ServerName == "" {
 		config.ServerName, _, _ = net.SplitHostPort(addr)
 	}
 	return tls.Client(nc, config), nil
+}
+
+// admission is a connection whose first read fails with ErrMaxClients if the server has turned it
+// away. A server says that in the clear, on a TLS port too.
+type admission struct {
+	net.Conn
+	admitted bool
+}
+
+func (c *admission) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if !c.admitted && strings.HasPrefix(string(p[:n]), "-ERR max number of clients") {
+		return 0, ErrMaxClients
+	}
+	c.admitted = true
+	return n, err
 }
 
 // login begins with PING, so that the password goes only to a server of Redis' protocol.
@@ -129,6 +150,7 @@ func (a *Access) login(c *client.Conn, addr string) error {
 			ErrPassword)
 	case hasCode(pong.Err, "NOAUTH"):
 		return fmt.Errorf("the node at %s answers, but %w", addr, ErrPassword)
+	case hasCode(pong.Err, "BUSY"): // CLUSTER HEALTH runs beside a script
 	case pong.Err != nil && !hasCode(pong.Err, "NOPERM"): // a user need not have PING
 		return fmt.Errorf("the node at %s: %w", addr, pong.Err)
 	}
@@ -159,6 +181,8 @@ func (a *Access) explain(ctx context.Context, addr string, err error) error {
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
 		return ctx.Err()
+	case errors.Is(err, ErrMaxClients):
+		return says("the node at %s %v", addr, ErrMaxClients)
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return says("nothing listens at %s (connection refused)", addr)
 	case errors.As(err, new(*net.DNSError)):
