@@ -24,6 +24,10 @@ import (
 // Browsers need one guard more. A foreign page can point its own name at the node's address (DNS
 // rebinding), and then read from it through the browser of an operator who is near the node. TLS
 // or a password stops that. Without either, the request must use a name that no stranger controls.
+//
+// A browser repeats a login until it is answered with 401 and a challenge, and only then asks for
+// another. So a user who may not see a page is challenged, and ChangeUser challenges on demand. The
+// console's own requests are never challenged: a dialog would hold them until they time out.
 
 // Why a request is refused.
 const (
@@ -35,6 +39,7 @@ const (
 	errForeignName = "without a password or TLS this node does not answer to that name: " +
 		"use its IP address or its cluster-announce-hostname"
 	errNoRightF = "this user may not run %s"
+	errSameUser = "log in as another user, or go back"
 )
 
 // admit returns the visitor of a request. If it refuses the request, it answers it and returns nil.
@@ -55,7 +60,7 @@ func (s *Server) admit(
 		v.LogIn(r.Context(), name, password)
 	}
 	if _, ok := v.User(); !ok {
-		askForLogin(w, errLogin)
+		askForLogin(w, r, errLogin)
 		return nil
 	}
 	if r.TLS == nil && !v.KnowsPassword() && !isOwnName(r.Host, conn.LocalAddr(), cfg) {
@@ -65,9 +70,22 @@ func (s *Server) admit(
 	return v
 }
 
-func askForLogin(w http.ResponseWriter, why string) {
-	w.Header().Set("WWW-Authenticate", `Basic realm="Redoubt", charset="UTF-8"`)
+func askForLogin(w http.ResponseWriter, r *http.Request, why string) {
+	if byScript := r.Header.Get("X-Requested-With") != ""; !byScript {
+		w.Header().Set("WWW-Authenticate", `Basic realm="Redoubt", charset="UTF-8"`)
+	}
 	say(w, http.StatusUnauthorized, why)
+}
+
+// ChangeUser asks for a login while the user is the one that the parameter "from" names. It sends
+// any other user to the page beside it.
+func ChangeUser(w http.ResponseWriter, r *http.Request) {
+	if User(r) == r.URL.Query().Get("from") {
+		askForLogin(w, r, errSameUser)
+		return
+	}
+	w.Header().Set("Location", "./") // http.Redirect would drop the path that a proxy puts in front
+	w.WriteHeader(http.StatusSeeOther)
 }
 
 // guarded returns the route's handler behind the check of its command.
@@ -77,8 +95,8 @@ func (route Route) guarded() http.Handler {
 		switch v := visitorOf(r); {
 		case v.Demand(route.Command...):
 			route.Handler.ServeHTTP(w, r)
-		case !v.KnowsPassword(): // a browser asks for another user only after a 401
-			askForLogin(w, refusal)
+		case !v.KnowsPassword() || strings.Contains(r.Header.Get("Accept"), "text/html"):
+			askForLogin(w, r, refusal)
 		default:
 			say(w, http.StatusForbidden, refusal)
 		}

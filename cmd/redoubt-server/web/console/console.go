@@ -58,11 +58,12 @@ type slow struct {
 	Name    string    `json:"name"`   // that the client has given itself
 }
 
-// Routes returns the page, its files, and the state that it shows.
+// Routes returns the page, its login, its files, and the state that it shows.
 func Routes(d Deps) []web.Route {
 	right := []string{"cluster", "health"}
 	return []web.Route{
 		{Pattern: "/{$}", Command: right, Handler: http.HandlerFunc(serveFile)},
+		{Pattern: "/login", Command: right, Handler: http.HandlerFunc(web.ChangeUser)},
 		{Pattern: "/console/{file}", Command: right, Handler: http.HandlerFunc(serveFile)},
 		{Pattern: "/console/state", Command: right, Handler: http.HandlerFunc(d.serveState)},
 	}

@@ -1,10 +1,10 @@
 // The totals, the nodes by machine and zone, and the groups.
 
-/** @import { Group, Member, Node, Survey, Usage } from "./types.js" */
+/** @import { Group, Member, Node, Report, Survey, Usage } from "./types.js" */
 import { byId, html, update } from "./dom.js";
 import { bytes, count, plural, short, span } from "./format.js";
 import {
-  consoleLink, groupName, levels, ranges, shortId, sign, stated, table, verdicts,
+  consoleLink, groupLabel, groupName, levels, ranges, shortId, sign, stated, table, verdicts,
 } from "./parts.js";
 
 /**
@@ -18,6 +18,8 @@ export function showTotals({ verdict, nodes, groups, slots }, rate) {
     some < all ? stated(verdicts[verdict].tone, count(some)) : count(some),
     " ", html("small", {}, `of ${count(all)}`),
   ];
+  const limits = nodes.flatMap(({ report }) => (report ? memoryLimit(report) : []));
+  const limit = limits.includes(0) ? 0 : limits.reduce((total, n) => total + n, 0);
   const totals = {
     "Nodes up": part(nodes.filter((node) => node.up).length, nodes.length),
     "Slots served": part(slots.served, slots.served + slots.down + slots.unassigned),
@@ -25,12 +27,21 @@ export function showTotals({ verdict, nodes, groups, slots }, rate) {
     // Only a leader knows how many keys its group has.
     Keys: groups.every((group) => group.leader || group.slot_count === 0)
       ? short(groups.reduce((total, group) => total + group.keys, 0)) : "–",
-    Memory: bytes(sum("memory_bytes")),
+    Memory: [bytes(sum("memory_bytes")), " ", html("small", {}, ofLimit(limit))],
     Clients: count(sum("clients")),
   };
   update(byId("totals"), Object.entries(totals).map(([name, value]) =>
     html("div", {}, html("dt", {}, name), html("dd", {}, value))));
 }
+
+/**
+ * Returns what a node's keys may take: maxmemory, or what its container leaves. 0: no limit.
+ * @param {Report} report
+ */
+const memoryLimit = (report) => report.memory_limit?.key_bytes ?? report.usage.max_memory_bytes;
+
+/** @param {number} limit 0: none */
+const ofLimit = (limit) => (limit > 0 ? `of ${bytes(limit)}` : "no limit");
 
 /** @param {Survey} survey */
 export function showNodes(survey) {
@@ -42,8 +53,8 @@ export function showNodes(survey) {
       html("h3", {}, html("span", {}, machine, " ", shared && html("small", {}, hostname)),
         zone && html("small", {}, `zone ${zone}`)),
       table({
-        Port: "", Role: "", Keys: "number", Memory: "number", "Disk free": "number optional",
-        Uptime: "number optional",
+        "Port, id": "", Role: "", Keys: "number", Memory: "number", "Disk free": "number",
+        Uptime: "number",
       }, nodes.map((node) => nodeRow(survey, node))));
   }));
 }
@@ -65,10 +76,11 @@ function nodeRow(survey, node) {
   const figures = report
     ? [
       html("td", { class: "number" }, short(report.usage.keys)),
-      html("td", { class: "number" }, bytes(report.usage.memory_bytes)),
-      html("td", { class: "number optional" },
+      html("td", { class: "number" }, bytes(report.usage.memory_bytes), " ",
+        html("small", {}, ofLimit(memoryLimit(report)))),
+      html("td", { class: "number" },
         report.disk.free_bytes < 0 ? "–" : bytes(report.disk.free_bytes)),
-      html("td", { class: "number optional" }, span(report.uptime_seconds)),
+      html("td", { class: "number" }, span(report.uptime_seconds)),
     ]
     : html("td", { class: "number", colspan: 4 },
       node.up ? "an older release" : stated("bad", "no answer"));
@@ -76,9 +88,11 @@ function nodeRow(survey, node) {
   return html("tr", { "data-key": node.id, "aria-current": node === self && "true" },
     html("th", { scope: "row", title: [node.id, node.hostname].join(" ").trim() },
       node.up ? mark : sign("bad"),
-      (node !== self && consoleLink(report?.console, node.addr, port)) || port),
-    html("td", {}, node.group && groupName(survey, node.group), " ",
-      html("span", { class: node.role === "master" ? "nowrap" : "nowrap quiet" }, node.role),
+      (node !== self && consoleLink(report?.console, node.addr, port)) || port, " ",
+      html("small", {}, html("code", {}, shortId(node.id)))),
+    html("td", {}, node.group ? groupLabel(node.group, node.role) : node.role, " ",
+      node.group && node.role !== "master" &&
+        html("small", {}, `of ${groupName(survey, node.group)}`),
       remarks && html("div", { class: "quiet" }, remarks)),
     figures);
 }
@@ -86,7 +100,7 @@ function nodeRow(survey, node) {
 /** @param {Survey} survey */
 export function showGroups(survey) {
   update(byId("groups"), table(
-    { Group: "name", Leader: "leader", Votes: "votes", "Followers, lag in entries": "optional" },
+    { Leader: "leader", Slots: "", Votes: "votes", "Followers, lag in entries": "followers" },
     [...survey.groups, survey.metadata].map((group) => groupRow(survey, group))));
   const { across } = survey;
   byId("across").hidden = !across;
@@ -101,20 +115,20 @@ export function showGroups(survey) {
 function groupRow(survey, group) {
   const { tone, word } = verdicts[group.verdict];
   const leader = group.members.find((member) => member.node === group.leader);
-  const slots = ranges(group.slots ?? []) || "no slots";
+  const slots = group.slots
+    ? [ranges(group.slots), html("small", {}, plural(group.slot_count, "slot"))] : "no slots";
   const votes = `${group.voters_up} of ${group.voters}`;
   // All nodes are members of the metadata group. Those that only learn are counted, not listed.
   const learners = group.id ? [] : group.members.filter((m) => !m.voter);
   const followers = group.members.filter((m) => m !== leader && !learners.includes(m));
   return html("tr", { "data-key": group.id ?? "metadata" },
     html("th", { scope: "row" },
-      html("div", { class: "nowrap" }, sign(tone, word), " ",
-        group.id ? groupName(survey, group.id) : "metadata"),
-      group.id && html("small", { title: plural(group.slot_count, "slot") },
-        slots.split(" ").flatMap((word) => [html("span", {}, word), " "]))),
-    html("td", {},
-      html("div", {}, leader ? name(leader) : stated("bad", "no leader")),
-      html("small", {}, `term ${count(group.term)}`)),
+      html("div", {}, sign(tone, word), " ",
+        group.id ? groupLabel(group.id, groupName(survey, group.id)) : leader && name(leader), " ",
+        !leader && stated("bad", "no leader")),
+      html("small", { title: group.id && `CLUSTER MYSHARDID: ${group.id}` },
+        group.id && `shard ${shortId(group.id)}, `, `term ${count(group.term)}`)),
+    html("td", {}, group.id ? slots : "metadata"),
     html("td", { class: "nowrap" }, group.voters_up < group.voters ? stated(tone, votes) : votes),
     html("td", {}, html("ul", { class: "members" }, followers.map(follower),
       learners.length > 0 && html("li", { class: "quiet" }, plural(learners.length, "learner")))));

@@ -2,7 +2,7 @@
 //
 // Text reaches the page only as text nodes and attribute values: nothing here parses markup, and
 // the Content-Security-Policy forbids it. An update touches only what has changed, so the
-// selection, the focus and the scroll positions stay.
+// selection, the focus, the scroll positions and what the user has unfolded stay.
 
 /** @typedef {Node | string | number | false | null | undefined} Child */
 /** @typedef {Record<string, string | number | false | undefined>} Attributes */
@@ -110,7 +110,7 @@ function updateNode(shown, wanted) {
     return;
   }
   for (const name of shown.getAttributeNames()) {
-    if (!wanted.hasAttribute(name)) shown.removeAttribute(name);
+    if (name !== "open" && !wanted.hasAttribute(name)) shown.removeAttribute(name);
   }
   for (const { name, value } of wanted.attributes) {
     if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);

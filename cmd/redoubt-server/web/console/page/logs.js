@@ -3,19 +3,32 @@
 /** @import { Event, Slow } from "./types.js" */
 import { byId, html, update } from "./dom.js";
 import { clock, micros } from "./format.js";
-import { levels, nothing, sign, table } from "./parts.js";
+import { folded, levels, nothing, sign, table } from "./parts.js";
+
+const maxUnfoldedLength = 60;
 
 /** @param {Slow[] | undefined} slow undefined if the user may not see them */
 export function showSlow(slow) {
   const rows = slow?.map((s) => html("tr", { "data-key": s.id },
     moment(s.time),
     html("td", { class: "number" }, micros(s.micros)),
-    html("td", {}, html("code", {}, s.command), " ",
-      html("div", { class: "quiet" }, s.client, " ", html("bdi", {}, s.name)))));
+    html("td", {}, brief("code", s.command), " ",
+      html("div", { class: "quiet" }, s.client, " ", brief("bdi", s.name)))));
   const none = rows ? "No command has been slow." : "This user may not run SLOWLOG GET.";
   update(byId("slow"), rows?.length
     ? table({ Time: "", Took: "number", "Command and client": "rest" }, rows)
     : nothing(none));
+}
+
+/**
+ * Returns an element with a client's text. A long one is folded to a line.
+ * @param {string} tag
+ * @param {string} text
+ */
+function brief(tag, text) {
+  const whole = html(tag, {}, text);
+  if (text.length <= maxUnfoldedLength) return whole;
+  return folded(html(tag, {}, `${text.slice(0, maxUnfoldedLength).toWellFormed()}…`), whole);
 }
 
 /** @param {Event[]} events the oldest first */

@@ -2,12 +2,13 @@
 
 /** @import { State, Survey } from "./types.js" */
 import { showGroups, showNodes, showTotals } from "./cluster.js";
-import { byId, update } from "./dom.js";
+import { assignColours } from "./colours.js";
+import { byId, html, update } from "./dom.js";
 import { clock } from "./format.js";
 import { showEvents, showSlow } from "./logs.js";
 import { showSlots } from "./slots.js";
 import { Traffic } from "./traffic.js";
-import { showFailure, showSilence, showVerdict } from "./verdict.js";
+import { showFailure, showRefusal, showSilence, showVerdict } from "./verdict.js";
 
 const pauseMillis = 2000;
 const firstPauseMillis = 1000; // the plots need two answers
@@ -16,18 +17,28 @@ const patienceMillis = 6000; // a survey waits for silent nodes, but not that lo
 const maxReasonLength = 300;
 
 // Browsers refuse to fetch relative to an address that has a password in it.
-const stateURL = new URL("console/state", location.origin + location.pathname);
+const home = location.origin + location.pathname;
+// With this header the node refuses a login without making the browser open its dialog.
+const headers = { "X-Requested-With": "fetch" };
 
-/** Returns the state, or the reason why there is none. @returns {Promise<State | string>} */
+/**
+ * Returns the state, or the reason why there is none.
+ * @returns {Promise<State | {reason: string, refused?: boolean}>}
+ */
 async function ask() {
   try {
-    const answer = await fetch(stateURL, { signal: AbortSignal.timeout(patienceMillis) });
+    const answer = await fetch(new URL("console/state", home),
+      { headers, signal: AbortSignal.timeout(patienceMillis) });
     if (answer.ok) return await answer.json();
-    return `The node says: ${(await answer.text()).slice(0, maxReasonLength)} (${answer.status})`;
+    const words = (await answer.text()).slice(0, maxReasonLength).trim();
+    return {
+      reason: `The node says: ${words} (${answer.status})`,
+      refused: answer.status === 401 || answer.status === 403,
+    };
   } catch (error) {
     return error instanceof DOMException && error.name === "TimeoutError"
-      ? `The node has not answered within ${patienceMillis / 1000} s.`
-      : "The node cannot be reached.";
+      ? { reason: `The node has not answered within ${patienceMillis / 1000} s.` }
+      : { reason: "The node cannot be reached." };
   }
 }
 
@@ -37,9 +48,12 @@ async function ask() {
  */
 function show({ survey, events, slow, user }, traffic) {
   const self = survey.nodes.find((node) => node.id === survey.observer);
-  update(byId("source"), [self?.addr, self?.report?.version, `user ${user}`, ""].join(" · "),
+  const login = new URL(`login?${new URLSearchParams({ from: user })}`, home).href;
+  update(byId("source"), [self?.addr, self?.report?.version, `user ${user} (`].join(" · "),
+    html("a", { href: login, "aria-label": "Log in as another user" }, "change"), ") · ",
     clock(Date.now()));
-  showVerdict(survey);
+  assignColours(survey);
+  showVerdict(survey, events);
   byId("details").hidden = false; // before the plots measure their width
   traffic.add(survey);
   showTotals(survey, traffic.rate);
@@ -68,10 +82,11 @@ async function watch() {
   for (let millis = firstPauseMillis; ; millis = pauseMillis) {
     const asked = Date.now();
     const state = await ask();
-    if (typeof state === "string") {
+    if ("reason" in state) {
       silentSince ??= asked;
       traffic.interrupt();
-      showSilence(silentSince, state, last);
+      if (state.refused) showRefusal(state.reason, home, last);
+      else showSilence(silentSince, state.reason, last);
     } else {
       [last, silentSince] = [state.survey, undefined];
       show(state, traffic);

@@ -2,7 +2,9 @@
 
 /** @import { Child } from "./dom.js" */
 /** @import { Level, Range, Survey } from "./types.js" */
+import { hue } from "./colours.js";
 import { html, svg } from "./dom.js";
+import { count } from "./format.js";
 
 /** @typedef {"ok" | "note" | "warn" | "bad"} Tone a class of style.css */
 
@@ -45,33 +47,43 @@ export function sign(tone, word) {
  */
 export const stated = (tone, words) => html("span", { class: `state ${tone}` }, words);
 
-const hues = 5;
-
-/**
- * Returns the class that colours a group. Groups are ordered by slot, so neighbours differ.
- * @param {Survey} survey
- * @param {string | undefined} id
- */
-export const hue = (survey, id) => `hue-${survey.groups.findIndex((g) => g.id === id) % hues}`;
-
 /** Returns the beginning of a group's or a node's id. @param {string} id */
 export const shortId = (id) => id.slice(0, 8);
 
 /**
- * Returns a group's name in its colour.
+ * Returns what a group is called: its master's address, as in the findings and in CLUSTER NODES.
  * @param {Survey} survey
  * @param {string} id
  */
 export const groupName = (survey, id) =>
-  html("span", { class: `group ${hue(survey, id)}`, title: id }, shortId(id));
+  survey.nodes.find((node) => node.group === id && node.role === "master")?.addr ?? shortId(id);
 
 /**
- * Prints the first few ranges of slots.
- * @param {Range[]} all
+ * Returns words in the colour of a group.
+ * @param {string} id
+ * @param {string} words
  */
+export const groupLabel = (id, words) => html("span", { class: `group ${hue(id)}` }, words);
+
+/**
+ * Returns the beginning of something long, which opens to show more.
+ * @param {Child | Child[]} beginning
+ * @param {Child | Child[]} more
+ */
+export const folded = (beginning, more) =>
+  html("details", {}, html("summary", {}, beginning), html("div", {}, more));
+
+/** Prints a range of slots. @param {Range} range */
+export const range = ({ start, end }) => (start === end ? `${start}` : `${start}–${end}`);
+
+const maxUnfoldedRanges = 8;
+
+/** Returns a list of all these ranges of slots. @param {Range[]} all */
 export function ranges(all) {
-  const shown = all.slice(0, 2).map((r) => (r.start === r.end ? r.start : `${r.start}–${r.end}`));
-  return shown.join(", ") + (all.length > shown.length ? ` +${all.length - shown.length}` : "");
+  const items = all.map((r, i) => html("span", {}, range(r), i < all.length - 1 && ", "));
+  const rest = items.splice(maxUnfoldedRanges);
+  return html("div", { class: "ranges" }, items,
+    rest.length > 0 && folded(`${count(rest.length)} more`, rest));
 }
 
 /**

@@ -2,9 +2,10 @@
 
 /** @import { Child } from "./dom.js" */
 /** @import { Migration, Range, Survey } from "./types.js" */
+import { hue } from "./colours.js";
 import { byId, html, svg, update } from "./dom.js";
 import { bytes, count, plural } from "./format.js";
-import { groupName, hue, ranges, shortId } from "./parts.js";
+import { groupLabel, groupName, range, ranges } from "./parts.js";
 
 const slotCount = 16384;
 const rowSlots = 1024;
@@ -14,8 +15,8 @@ const height = rows * rowPixels;
 
 // A slot is narrower than a pixel. So one that is down, moves or has no owner is drawn wider.
 const leastMarkedSlots = 8;
-// The least run of slots that has room for a group's name on a phone.
-const leastNamedSlots = 220;
+// How many slots a letter of a group's name covers on a phone.
+const letterSlots = 25;
 
 /** What the map was last drawn from. It seldom changes, and may have thousands of parts. */
 let drawn = "";
@@ -27,8 +28,8 @@ export function showSlots(survey) {
     html("h3", {}, "Migrations"),
     html("ul", {}, migrations.map((m) => migration(survey, m))),
   ]);
-  const source = JSON.stringify([survey.slots, survey.groups.map((g) => [g.id, g.verdict, g.slots]),
-    migrations.map((m) => m.slots)]);
+  const source = JSON.stringify([survey.slots, migrations.map((m) => m.slots),
+    survey.groups.map((g) => [g.id, groupName(survey, g.id ?? ""), g.verdict, g.slots])]);
   if (source === drawn) return;
   drawn = source;
   const { served, down, unassigned } = survey.slots;
@@ -50,14 +51,16 @@ function map(survey, moving) {
     svg("text", { x: "86%", y: 2 * i * rowPixels + 10, "text-anchor": "end" }, 2 * i * rowSlots));
   const owned = (/** @type {boolean} */ down) => survey.groups
     .filter((group) => (group.verdict === 2) === down)
-    .map(({ id = "", slots = [] }) => area(down ? "down" : hue(survey, id), slots,
-      `${shortId(id)}${down ? " is down" : ""}`, down ? leastMarkedSlots : 1));
+    .map(({ id = "", slots = [] }) => area(down ? "down" : hue(id), slots,
+      `${groupName(survey, id)}${down ? " is down" : ""}`, down ? leastMarkedSlots : 1));
   const names = survey.groups.map(({ id = "", slots = [], verdict }) => {
-    const at = slots.flatMap(cut).find((run) => run.end - run.start >= leastNamedSlots)?.start;
+    const name = groupName(survey, id);
+    const room = Math.min(name.length * letterSlots, rowSlots - 1);
+    const at = slots.flatMap(cut).find((run) => run.end - run.start >= room)?.start;
     return at !== undefined && svg("text", {
-      class: `name ${verdict === 2 ? "on-down" : hue(survey, id)}`,
+      class: `name ${verdict === 2 ? "on-down" : hue(id)}`,
       x: percent(at % rowSlots), dx: 4, y: top(at) + 10.5,
-    }, shortId(id));
+    }, name);
   });
   return html("div", { class: "map" },
     svg("svg", { height, "aria-hidden": "true" }, labels),
@@ -74,12 +77,12 @@ function map(survey, moving) {
  * @param {number} leastSlots
  */
 function area(style, all, what, leastSlots) {
-  return svg("g", { class: style }, all.flatMap((range) => cut(range).map(({ start, end }) => {
+  return svg("g", { class: style }, all.flatMap((whole) => cut(whole).map(({ start, end }) => {
     const width = Math.max(end - start + 1, leastSlots);
     return svg("rect", {
       x: percent(Math.min(start % rowSlots, rowSlots - width)), width: percent(width),
       y: top(start), height: rowPixels - 1,
-    }, svg("title", {}, `${ranges([range])}: ${what}`));
+    }, svg("title", {}, `${range(whole)}: ${what}`));
   })));
 }
 
@@ -144,10 +147,11 @@ function migration(survey, m) {
     m.total_keys > 0 && `${count(m.keys)} of ${plural(m.total_keys, "key")}`,
     m.bytes_per_second > 0 && !m.paused && `${bytes(m.bytes_per_second)}/s`,
   ];
-  const slots = `${plural(size(m.slots), "slot")} (${ranges(m.slots)})`;
+  const slots = plural(size(m.slots), "slot");
+  const group = (/** @type {string} */ id) => groupLabel(id, groupName(survey, id));
   return html("li", { "data-key": m.id },
-    html("span", { title: m.id }, `${slots} from `, groupName(survey, m.from), " to ",
-      groupName(survey, m.to)),
+    html("span", { title: m.id }, `${slots} from `, group(m.from), " to ", group(m.to)),
+    ranges(m.slots),
     html("span", { class: "quiet" }, state.filter(Boolean).join(" · ")),
     html("progress", { value: m.keys, max: m.total_keys || 1, "aria-label": `Keys of ${slots}` }),
     m.problem && html("span", { class: "state warn" }, m.problem));

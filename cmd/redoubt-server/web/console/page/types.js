@@ -73,12 +73,14 @@
  * @property {string} [not_ready]
  * @property {Usage} usage
  * @property {Disk} disk
+ * @property {Limit} [memory_limit]
  */
 
 /**
  * @typedef {object} Usage
  * @property {number} keys
  * @property {number} memory_bytes
+ * @property {number} max_memory_bytes
  * @property {number} clients
  * @property {number} commands
  * @property {number} command_micros
@@ -90,6 +92,11 @@
 /**
  * @typedef {object} Disk
  * @property {number} free_bytes
+ */
+
+/**
+ * @typedef {object} Limit
+ * @property {number} [key_bytes]
  */
 
 /**
@@ -142,6 +149,7 @@
  * @property {string} time
  * @property {Level} level
  * @property {string} text
+ * @property {string} [replaced]
  */
 
 /**

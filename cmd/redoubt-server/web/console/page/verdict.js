@@ -1,8 +1,8 @@
-// The head of the page: the verdict and what to do, or that the node does not answer.
+// The head of the page: the verdict and what to do, or why the node does not tell it.
 
 /** @import { Child } from "./dom.js" */
 /** @import { Tone } from "./parts.js" */
-/** @import { Finding, Node, Survey } from "./types.js" */
+/** @import { Event, Finding, Node, Survey } from "./types.js" */
 import { byId, html, svg, update } from "./dom.js";
 import { clock } from "./format.js";
 import { consoleLink, levels, sign, verdicts } from "./parts.js";
@@ -17,12 +17,45 @@ const copiedMillis = 1500;
  */
 let consoles = new Map();
 
-/** @param {Survey} survey */
-export function showVerdict(survey) {
+/**
+ * @param {Survey} survey
+ * @param {Event[]} events the oldest first
+ */
+export function showVerdict(survey, events) {
   consoles = new Map(survey.nodes.map(({ id, report }) =>
     [id, report ? report.console : consoles.get(id)]));
   const { tone, word } = verdicts[survey.verdict];
-  show(tone, word, survey.summary, survey.findings.map(finding));
+  const summary = [survey.summary, ...takeovers(survey, events)].join(" ");
+  show(tone, word, summary, survey.findings.map(finding));
+}
+
+/**
+ * Returns a sentence for each former master that is down, and whose group has another.
+ * @param {Survey} survey
+ * @param {Event[]} events the oldest first
+ */
+function takeovers(survey, events) {
+  return survey.nodes.filter((node) => !node.up).flatMap((node) => {
+    const event = events.findLast((e) => e.replaced === node.id);
+    const leader = survey.groups.find((group) => group.id === node.group)?.leader;
+    const master = survey.nodes.find((other) => other.id === leader && other.up);
+    if (!event || !master) return [];
+    return `${master.addr} has taken over from ${node.addr} (master until ${clock(event.time)}).`;
+  });
+}
+
+/**
+ * Says that this node answers, but does not let the user in.
+ * @param {string} reason
+ * @param {string} home the page's address. When it is loaded, the browser asks for a login.
+ * @param {Survey | undefined} last the latest survey that the node gave
+ */
+export function showRefusal(reason, home, last) {
+  show("warn", "Logged out", "The node answers, but refuses this login.", [
+    html("li", {}, sign("warn"), html("b", {}, reason),
+      html("p", {}, html("a", { href: home }, "Log in again"), ". ",
+        last && `What this page shows below is from ${clock(last.time)}.`)),
+  ]);
 }
 
 /**
@@ -88,7 +121,7 @@ function showInTab(word, mark) {
 
 /** @param {Finding} f */
 function finding(f) {
-  return html("li", { "data-key": f.code },
+  return html("li", { "data-key": f.code, class: f.level === "note" && "note" },
     sign(levels[f.level], f.level), html("b", {}, f.text),
     f.next && html("p", {}, f.next), f.command && command(f.command));
 }
