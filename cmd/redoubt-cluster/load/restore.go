@@ -62,7 +62,7 @@ type restore struct {
 
 	backup    *manifest.Backup
 	functions []string // to load
-	users     *userPlan
+	users     *UserPlan
 	hadKeys   bool // the cluster may have had keys before
 }
 
@@ -203,7 +203,7 @@ func (r *restore) checkShared(ctx context.Context) (err error) {
 		return err
 	}
 	var commands []string
-	if len(r.users.load) > 0 {
+	if len(r.users.Load) > 0 {
 		commands = append(commands, "ACL SETUSER name")
 	}
 	if r.backup.Databases > 1 {

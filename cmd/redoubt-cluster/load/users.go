@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/manifest"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/target"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/lua"
 	"github.com/redoubtdb/redoubt/resp/server"
@@ -24,20 +26,42 @@ import (
 // ones. So a command never opens a cluster, and never changes the password that its operator has
 // just set.
 
-// userPlan says what becomes of some users.
-type userPlan struct {
-	load  []*slotmap.User
-	same  int      // how many the cluster has already, with the same rules
-	kept  int      // how many it has with other rules, and keeps
-	notes []string // for the operator
+// DefaultStays is the note for a user default that is not loaded.
+const DefaultStays = "the user default has another password or other limits here, " +
+	"and stays as it is"
+
+// Users loads users, for this package's commands and for import --follow.
+type Users struct {
+	Target   *target.Cluster
+	Own      string                 // as whom the command is logged in; "": default
+	Replaces func(name string) bool // reports whether a user that exists is overwritten
+	Keep     bool                   // the others stay as they are, and are no error
+	Advice   string                 // what the operator can do about them, besides --replace
 }
 
-// planUsers compares users with those that the cluster has, as the first pass compares keys.
-func (j *job) planUsers(ctx context.Context, users []*slotmap.User) (*userPlan, error) {
+// UserPlan says what becomes of some users.
+type UserPlan struct {
+	Load  []*slotmap.User // in this order
+	Kept  int             // how many the cluster has with other rules, and keeps
+	same  int             // how many it has with the same rules
+	notes []string        // for the operator
+}
+
+func (j *job) userLoader() Users {
+	return Users{Target: j.target, Own: j.access.User, Keep: j.keep,
+		Replaces: func(string) bool { return j.replace }, Advice: "--keep leaves them as they are"}
+}
+
+func (j *job) planUsers(ctx context.Context, users []*slotmap.User) (*UserPlan, error) {
+	return j.userLoader().Plan(ctx, users)
+}
+
+// Plan compares users with those that the cluster has, as the first pass compares keys.
+func (l Users) Plan(ctx context.Context, users []*slotmap.User) (*UserPlan, error) {
 	if len(users) == 0 {
-		return &userPlan{}, nil
+		return &UserPlan{}, nil
 	}
-	reply, err := j.target.Ask(ctx, "ACL", "LIST")
+	reply, err := l.Target.Ask(ctx, "ACL", "LIST")
 	if err != nil {
 		return nil, err
 	}
@@ -47,26 +71,26 @@ func (j *job) planUsers(ctx context.Context, users []*slotmap.User) (*userPlan, 
 			present[u.Name] = u.Rules
 		}
 	}
-	p, err := j.decideUsers(users, present)
-	if err != nil || !j.target.IsRedis() || len(p.load) == 0 {
+	p, err := l.decide(users, present)
+	if err != nil || !l.Target.IsRedis() || len(p.Load) == 0 {
 		return p, err
 	}
 	p.notes = append(p.notes, "Redis keeps users only until it restarts: "+
 		"send each node ACL SAVE or CONFIG REWRITE")
-	return p, j.dropUnknownCommands(ctx, p)
+	return p, l.dropUnknownCommands(ctx, p)
 }
 
 // dropUnknownCommands takes the rules about commands that Redis lacks out of a plan. It would
 // refuse them, and they can neither give nor take a right there.
-func (j *job) dropUnknownCommands(ctx context.Context, p *userPlan) error {
-	for i, u := range p.load {
+func (l Users) dropUnknownCommands(ctx context.Context, p *UserPlan) error {
+	for i, u := range p.Load {
 		rules := strings.Split(u.Rules, " ")
 		for k, rule := range rules {
 			bare := strings.TrimSuffix(strings.TrimPrefix(rule, "("), ")")
 			if len(bare) < 2 || bare[0] != '+' && bare[0] != '-' || bare[1] == '@' {
 				continue
 			}
-			known, err := j.hasCommand(ctx, bare[1:])
+			known, err := l.hasCommand(ctx, bare[1:])
 			if err != nil {
 				return err
 			}
@@ -75,17 +99,17 @@ func (j *job) dropUnknownCommands(ctx context.Context, p *userPlan) error {
 			}
 		}
 		rules = slices.DeleteFunc(rules, func(rule string) bool { return rule == "" })
-		p.load[i] = &slotmap.User{Name: u.Name, Rules: strings.Join(rules, " ")}
+		p.Load[i] = &slotmap.User{Name: u.Name, Rules: strings.Join(rules, " ")}
 	}
 	return nil
 }
 
 // hasCommand reports whether the target knows the command of a rule. What follows a "|" is a
 // subcommand if the command has any, and otherwise its first argument.
-func (j *job) hasCommand(ctx context.Context, name string) (bool, error) {
+func (l Users) hasCommand(ctx context.Context, name string) (bool, error) {
 	const subcommands = 9 // their place in the answer
 	parent, _, _ := strings.Cut(name, "|")
-	reply, err := j.target.Ask(ctx, "COMMAND", "INFO", name, parent)
+	reply, err := l.Target.Ask(ctx, "COMMAND", "INFO", name, parent)
 	if err != nil || len(reply.Array()) != 2 {
 		return true, err
 	}
@@ -93,49 +117,80 @@ func (j *job) hasCommand(ctx context.Context, name string) (bool, error) {
 	return len(own) > 0 || len(parents) > subcommands && len(parents[subcommands].Array()) == 0, nil
 }
 
-// decideUsers is planUsers for the rules of the present users, by their names.
-func (j *job) decideUsers(users []*slotmap.User, present map[string]string) (*userPlan, error) {
+// decide is Plan for the rules of the present users, by their names.
+func (l Users) decide(users []*slotmap.User, present map[string]string) (*UserPlan, error) {
 	commands, err := aclCommands()
 	if err != nil {
 		return nil, err
 	}
-	p := &userPlan{}
+	p := &UserPlan{}
 	var busy []string
 	for _, u := range users {
 		has, exists := present[u.Name]
-		// Stored rules are as they were given, and ACL LIST spells them anew.
-		listed, _ := manifest.ParseUser(acl.Parse(commands, u.Name, u.Rules).String())
 		switch {
-		case slices.Equal(rulesOf(has), rulesOf(listed.Rules)):
+		case slices.Equal(rulesOf(has), rulesOf(asListed(commands, u))):
 			p.same++
 		case u.Name == slotmap.DefaultUser && narrows(has, u.Rules):
-			p.load = append(p.load, u)
+			p.Load = append(p.Load, u)
 			p.notes = append(p.notes, "the user default has its old password and rules again")
 		case u.Name == slotmap.DefaultUser:
-			p.kept++
-			p.notes = append(p.notes,
-				"the user default has another password or other limits here, and stays as it is")
-		case !exists, j.replace:
-			p.load = append(p.load, u)
-		case j.keep:
-			p.kept++
+			p.Kept++
+			p.notes = append(p.notes, DefaultStays)
+		case !exists, l.Replaces(u.Name):
+			p.Load = append(p.Load, u)
+		case l.Keep:
+			p.Kept++
 		default:
 			busy = append(busy, fmt.Sprintf("%q", u.Name))
 		}
 	}
 	if len(busy) > 0 {
 		return nil, fmt.Errorf("the cluster has other users of these names: "+
-			"--replace overwrites them, --keep leaves them as they are: %s", strings.Join(busy, " "))
+			"--replace overwrites them, %s: %s", l.Advice, strings.Join(busy, " "))
 	}
-	own := cmp.Or(j.access.User, slotmap.DefaultUser)
-	if i := slices.IndexFunc(p.load, func(u *slotmap.User) bool { return u.Name == own }); i >= 0 {
-		p.load = slices.Concat(p.load[:i], p.load[i+1:], p.load[i:i+1])
+	own := cmp.Or(l.Own, slotmap.DefaultUser)
+	if i := slices.IndexFunc(p.Load, func(u *slotmap.User) bool { return u.Name == own }); i >= 0 {
+		p.Load = slices.Concat(p.Load[:i], p.Load[i+1:], p.Load[i:i+1])
 	}
 	return p, nil
 }
 
+// asListed returns a user's rules as ACL LIST spells them. Stored rules are as they were given.
+func asListed(commands *acl.Commands, u *slotmap.User) string {
+	listed, _ := manifest.ParseUser(acl.Parse(commands, u.Name, u.Rules).String())
+	return listed.Rules
+}
+
+// ParseUsers reads the lines of ACL LIST of Redis or Valkey. A rule that Redoubt would refuse is an
+// error.
+func ParseUsers(list string) (users []*slotmap.User, err error) {
+	commands, err := aclCommands()
+	if err != nil {
+		return nil, err
+	}
+	lines := acl.SplitFile([]byte(list))
+	parsed, problems := acl.ParseLines(commands, lines, false)
+	if len(problems) > 0 {
+		words := lines[problems[0].Line-1]
+		return nil, fmt.Errorf("%q cannot be loaded (%s)",
+			strings.Join(words[:min(2, len(words))], " "), problems[0].Reason)
+	}
+	for _, u := range parsed {
+		users = append(users, &slotmap.User{Name: u.Name, Rules: u.Rules()})
+	}
+	return users, nil
+}
+
+// AreAlike reports whether two users of ParseUsers have the same passwords and rights.
+func AreAlike(a, b *slotmap.User) bool {
+	commands, _ := aclCommands() // ParseUsers has had them
+	passwords, rest := splitPasswords(asListed(commands, a))
+	otherPasswords, otherRest := splitPasswords(asListed(commands, b))
+	return rest == otherRest && slices.Equal(passwords, otherPasswords)
+}
+
 // aclCommands returns the commands that the rules of users may name, as a node has them.
-func aclCommands() (*acl.Commands, error) {
+var aclCommands = sync.OnceValues(func() (*acl.Commands, error) {
 	data := append(command.Specs(), lua.Specs(nil)...) // no script runs here
 	fronts, err := server.FrontSpecs(data)
 	if err != nil {
@@ -146,7 +201,7 @@ func aclCommands() (*acl.Commands, error) {
 		return nil, err
 	}
 	return acl.NewCommands(table), nil
-}
+})
 
 // rulesOf returns a user's rules without the flag sanitize-payload, which has no effect. Only the
 // space parts rules: a pattern may hold what Unicode calls white space.
@@ -182,17 +237,22 @@ func splitPasswords(text string) (hashes []string, rest string) {
 // noRights is the rule "reset" without the flag that it sets, sanitize-payload.
 const noRights = "resetpass resetkeys resetchannels clearselectors nocommands "
 
+// Set gives the cluster a user with these rules, and no others.
+func (l Users) Set(ctx context.Context, u *slotmap.User) error {
+	words := append([]string{"ACL", "SETUSER", u.Name}, strings.Split(noRights+u.Rules, " ")...)
+	return l.Target.TellNodes(ctx, words...)
+}
+
 // loadUsers carries a plan out, and prints what it has done.
-func (j *job) loadUsers(ctx context.Context, p *userPlan) error {
-	for _, u := range p.load {
-		words := append([]string{"ACL", "SETUSER", u.Name}, strings.Split(noRights+u.Rules, " ")...)
-		if err := j.target.TellNodes(ctx, words...); err != nil {
+func (j *job) loadUsers(ctx context.Context, p *UserPlan) error {
+	for _, u := range p.Load {
+		if err := j.userLoader().Set(ctx, u); err != nil {
 			return fmt.Errorf("the keys were loaded, but not the user %q: %w", u.Name, err)
 		}
 	}
-	if len(p.load)+p.same+p.kept > 0 {
-		fmt.Printf("Loaded %s%s\n", show.Number(len(p.load), "user"),
-			counts(count{int64(p.same), "the same already"}, count{int64(p.kept), "left as they are"}))
+	if len(p.Load)+p.same+p.Kept > 0 {
+		fmt.Printf("Loaded %s%s\n", show.Number(len(p.Load), "user"),
+			counts(count{int64(p.same), "the same already"}, count{int64(p.Kept), "left as they are"}))
 	}
 	for _, note := range p.notes {
 		fmt.Println("Note:", note)

@@ -34,8 +34,9 @@ func TestDefaultUserIsOnlyNarrowed(t *testing.T) {
 			"#b", "#"+strings.Repeat("b", 64))
 		c.has, c.old = hashes.Replace(c.has), hashes.Replace(c.old)
 		old := []*slotmap.User{{Name: slotmap.DefaultUser, Rules: c.old}}
-		p, err := (&job{replace: true}).decideUsers(old, map[string]string{slotmap.DefaultUser: c.has})
-		if err != nil || (len(p.load) == 1) != c.loaded {
+		p, err := (&job{replace: true}).userLoader().decide(old,
+			map[string]string{slotmap.DefaultUser: c.has})
+		if err != nil || (len(p.Load) == 1) != c.loaded {
 			t.Errorf("%q in place of %q: %+v, %v", c.old, c.has, p, err)
 		}
 	}
@@ -44,10 +45,11 @@ func TestDefaultUserIsOnlyNarrowed(t *testing.T) {
 func TestOwnUserIsLoadedLast(t *testing.T) {
 	j := &job{replace: true}
 	j.access.User = "admin"
-	p, err := j.decideUsers([]*slotmap.User{{Name: "admin", Rules: "off"}, {Name: "app", Rules: "on"}},
+	p, err := j.userLoader().decide(
+		[]*slotmap.User{{Name: "admin", Rules: "off"}, {Name: "app", Rules: "on"}},
 		map[string]string{"admin": "on"})
 	check(t, err)
-	if got := fmt.Sprint(p.load[0].Name, " ", p.load[1].Name); got != "app admin" {
+	if got := fmt.Sprint(p.Load[0].Name, " ", p.Load[1].Name); got != "app admin" {
 		t.Errorf("the order is %s", got)
 	}
 }
