@@ -3,11 +3,13 @@ package formats
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -17,6 +19,7 @@ import (
 	"github.com/redoubtdb/redoubt/persistence"
 	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/resp/server/config"
+	"github.com/redoubtdb/redoubt/resp/server/health"
 	"github.com/redoubtdb/redoubt/shardgroup/bus/memnet"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -52,17 +55,22 @@ func TestDiff(t *testing.T) {
 	}
 }
 
-// Nodes start on what release 0.2.0 wrote. Masters and replicas serve what it served, take new
-// writes, and have those too after another start.
-func TestFormat2Opens(t *testing.T) {
-	for _, name := range []string{"fresh", "lone", "clean", "killed", "bolt", "migrating",
-		"takeover", "takeover-killed", "rebuild", "claims", "skipped"} {
+// Nodes start on what releases 0.2.0 and 0.3.0 wrote. Masters and replicas serve what those served,
+// take new writes, and have those too after another start.
+func TestDirectoriesOpen(t *testing.T) {
+	for _, name := range []string{
+		"format2/fresh", "format2/lone", "format2/clean", "format2/killed", "format2/bolt",
+		"format2/migrating", "format2/takeover", "format2/takeover-killed", "format2/rebuild",
+		"format2/claims", "format2/skipped",
+		"format3/clean", "format3/killed", "format3/intent-committed", "format3/intent-undecided",
+		"format3/recovered-group", "format3/recovered-cluster",
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			simulate(t, "format2/"+name, func(t *testing.T, dirs []string, want Contents) {
+			simulate(t, name, func(t *testing.T, dirs []string, want Contents) {
 				c := start(t, dirs)
 				c.await(want)
-				if name == "fresh" {
+				if name == "format2/fresh" {
 					c.must(c.addrs[0], "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
 					want.Slots = []string{"slots 0-16383 " + string(c.nodes[0].Self())}
 				}
@@ -70,6 +78,48 @@ func TestFormat2Opens(t *testing.T) {
 				c.await(want)
 				c.kill()
 				start(t, dirs).await(want)
+			})
+		})
+	}
+}
+
+// A single server of release 0.3.0 had loaded Redis' dump.rdb, and left it where it was. What was
+// written since then counts, at each start.
+func TestSingleServerOpens(t *testing.T) {
+	simulate(t, "format3/single", func(t *testing.T, dirs []string, want Contents) {
+		for range 2 {
+			c := start(t, dirs)
+			c.until(func() error {
+				got, err := ReadSingle(c.host.Dial, c.addrs[0])
+				if diff := got.Diff(want); err == nil && diff != "" {
+					return fmt.Errorf("the server differs:\n%s", diff)
+				}
+				return err
+			})
+			c.kill()
+		}
+	})
+}
+
+// The groups of an archive that has intents keep their slots pending until the anchor is back.
+func TestIntentsAreStored(t *testing.T) {
+	for name, anchor := range map[string]string{
+		"intent-committed": "9032", "intent-undecided": "9041",
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, "format3/"+name, func(t *testing.T, dirs []string, want Contents) {
+				at := slices.IndexFunc(dirs, func(dir string) bool { return filepath.Base(dir) == anchor })
+				c := start(t, slices.Concat(dirs[:at], dirs[at+1:]))
+				c.until(func() error {
+					var s health.Survey
+					err := json.Unmarshal(c.call(c.addrs[0], "CLUSTER", "HEALTH").Value.Bytes(), &s)
+					if err == nil && s.Across.PendingSlots != 2 {
+						return fmt.Errorf("%d slots are pending, want 2", s.Across.PendingSlots)
+					}
+					return err
+				})
+				c.add(dirs[at])
+				c.await(want)
 			})
 		})
 	}
