@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
@@ -184,11 +183,9 @@ func TestMigrationsThatFail(t *testing.T) {
 
 // A target that evicts is refused. A MOVE that the source has renamed arrives.
 func TestMigrationOfOddServers(t *testing.T) {
-	n := &node{Server: redis.Start(t, "--save", "", "--repl-diskless-sync-delay", "0",
-		"--rename-command", "move", "shift"), dial: proc.Dial}
-	n.public = n.Port
-	m := &migration{programs: build(t), t: t, source: &source{masters: []*node{n}}}
-	m.startTarget()
+	s := startLone(t, "", "--rename-command", "move", "shift")
+	m, n := &migration{programs: build(t), t: t, source: s}, s.master(0)
+	m.startTarget(4, 2)
 	policy := func(name string) {
 		m.check(m.target.Call(3, "CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", name).Err)
 	}
@@ -198,7 +195,7 @@ func TestMigrationOfOddServers(t *testing.T) {
 
 	policy("noeviction")
 	m.startTool()
-	m.whileFollowing("the tool catches up", func() bool { return m.hasPrinted("Caught up") })
+	m.awaitText("Caught up")
 	n.must(t, "SET", "k", "v")
 	n.must(t, "SHIFT", "k", "3")
 	m.whileFollowing("the key arrives", func() bool {
@@ -249,7 +246,7 @@ func TestMigrationOutlastsItsLease(t *testing.T) {
 		m.signal(syscall.SIGSTOP)
 		m.awaitExpiry()
 		m.signal(syscall.SIGCONT)
-		m.whileFollowing("the tool notices", func() bool { return m.hasPrinted("has lapsed") })
+		m.awaitText("has lapsed")
 	}})
 	m.switchOver()
 }

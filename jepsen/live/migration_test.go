@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/jepsen/proc"
+	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/jepsen/tier"
 	"github.com/redoubtdb/redoubt/resp/client"
 	"github.com/redoubtdb/redoubt/slotmap"
@@ -47,7 +48,7 @@ func (p programs) begin(t *testing.T, k kind) *migration {
 	seed := tier.Seed(1)
 	t.Logf("REDOUBT_SEED=%d", seed)
 	m := &migration{programs: p, t: t, source: startSource(t, k)}
-	m.startTarget()
+	m.startTarget(4, 2)
 	m.loadLibrary(1)
 	m.ownLinks = m.source.master(0).replicaLinks(t)
 	m.load = newLoad(t, m.source, seed)
@@ -57,16 +58,24 @@ func (p programs) begin(t *testing.T, k kind) *migration {
 	return m
 }
 
-func (m *migration) startTarget() {
+// beside returns a migration from a source without load into a single node. The tool does not run.
+func (p programs) beside(t *testing.T, s *source) *migration {
+	t.Helper()
+	m := &migration{programs: p, t: t, source: s}
+	m.startTarget(1, 1)
+	return m
+}
+
+func (m *migration) startTarget(nodes, masters int) {
 	m.t.Helper()
-	c, err := proc.New(m.server, m.t.TempDir(), 4, "--databases", "16",
+	c, err := proc.New(m.server, m.t.TempDir(), nodes, "--databases", "16",
 		"--cluster-node-timeout", "2000")
 	if err != nil {
 		m.t.Fatal(err)
 	}
 	m.t.Cleanup(c.Close)
 	m.target = c
-	if err := c.FormGroups(2); err != nil { // it may have had too little patience
+	if err := c.FormGroups(masters); err != nil { // it may have had too little patience
 		m.t.Log(err)
 		m.check(c.Settle(patience))
 	}
@@ -91,7 +100,13 @@ func (m *migration) follow(flags ...string) {
 	m.t.Helper()
 	m.startTool(flags...)
 	m.load.advance(20)
-	m.whileFollowing("the tool catches up", func() bool { return m.hasPrinted("Caught up") })
+	m.awaitText("Caught up")
+}
+
+// awaitText waits until the tool has printed a text.
+func (m *migration) awaitText(text string) {
+	m.t.Helper()
+	m.whileFollowing("the tool prints "+text, func() bool { return m.hasPrinted(text) })
 }
 
 func (m *migration) startTool(flags ...string) {
@@ -256,6 +271,10 @@ func (m *migration) switchOver() {
 	m.signal(syscall.SIGINT)
 	m.mustEnd(0, "The keys equal the source's.")
 	m.t.Logf("the switch: %v", time.Since(began).Round(time.Millisecond))
+	if m.source.secure { // the target has got the source's password, which this test does not send
+		target := &node{Server: &redis.Server{Addr: m.target.Addr(0)}, dial: dialWithPassword}
+		target.must(m.t, "ACL", "SETUSER", "default", "nopass")
+	}
 	m.mustEqual("after the switch")
 	m.awaitExpiry()
 }

@@ -85,11 +85,21 @@ func startSource(t *testing.T, k kind) *source {
 	return s
 }
 
-func (s *source) startNode(t *testing.T) *node {
+// startLone starts a source that is one server.
+func startLone(t *testing.T, server redis.Newer, args ...string) *source {
+	t.Helper()
+	s := &source{server: server}
+	s.masters = []*node{s.startNode(t, args...)}
+	return s
+}
+
+func (s *source) startNode(t *testing.T, more ...string) *node {
 	t.Helper()
 	n := &node{dial: proc.Dial}
 	args := []string{"--bind", "127.0.0.1", "--save", "", "--repl-diskless-sync-delay", "0",
-		"--repl-backlog-size", backlog, "--repl-timeout", "600"}
+		"--repl-backlog-size", backlog, "--repl-timeout", "600",
+		"--enable-debug-command", "yes"}
+	args = append(args, more...)
 	if s.cluster {
 		args = append(args, "--cluster-enabled", "yes", "--cluster-require-full-coverage", "no",
 			"--cluster-allow-replica-migration", "no")

@@ -22,10 +22,12 @@ const passwordVariable = "REDOUBT_SOURCE_AUTH"
 const description = `
 
 With --follow it copies a running Redis or Valkey, standalone or cluster, and then
-its writes. The cluster must have no keys; --replace deletes all that it has. Once
-it has caught up, pause the writers and press Ctrl-C. The status is 0 if the keys
-equal the source's, 3 if the source is still written to, and else 1. TMPDIR needs
-room for the source's snapshots. Its password may stand in $` + passwordVariable + `.
+its writes. Its users are copied as restore does. The cluster must have no keys;
+--replace deletes all that it has. Once it has caught up, pause the writers and
+press Ctrl-C. The status is 0 if keys and users equal the source's, 3 if the source
+is still written to, and else 1, as after SIGHUP or if it has a second master.
+The source counts the command as a replica, as in WAIT. TMPDIR needs room for the
+source's snapshots. Its password may stand in $` + passwordVariable + `.
 
    redoubt-cluster import --follow redis://192.0.2.5:6379 --addr 192.0.2.11:7000`
 
@@ -41,6 +43,8 @@ func Extend(c *cli.Command) *cli.Command {
 	c.Flags = append(c.Flags,
 		&cli.StringFlag{Name: "follow", Category: category,
 			Usage: "its `URL`: redis://[USER:PASSWORD@]HOST:PORT, or rediss://"},
+		&cli.BoolFlag{Name: "no-users", Destination: &o.noUsers, Category: category,
+			Usage: "leave its users out"},
 		file("source-cacert", &o.from.CACert, "`FILE` with those who sign its certificates"),
 		file("source-cert", &o.from.Cert, "`FILE` with a certificate to show it"),
 		file("source-key", &o.from.Key, "`FILE` with that certificate's key"),
@@ -50,6 +54,9 @@ func Extend(c *cli.Command) *cli.Command {
 			Usage: "do not check its certificates"})
 	files := c.Action
 	c.Action = func(ctx context.Context, cmd *cli.Command) error {
+		if o.noUsers && !cmd.IsSet("follow") {
+			return show.WithStatus(errors.New("--no-users needs --follow"), show.UsageStatus)
+		}
 		if !cmd.IsSet("follow") {
 			return files(ctx, cmd)
 		}

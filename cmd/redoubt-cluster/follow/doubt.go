@@ -25,7 +25,7 @@ const (
 	// fetchKeys is how many keys are asked for in one pipeline.
 	fetchKeys = 128
 	// After a fetch the source is left alone for restFactor times as long, within these bounds,
-	// unless dueKeys are in doubt.
+	// unless dueKeys are in doubt. The lower bound does not hold while a client is in WAIT.
 	restFactor       = 4
 	minRest, maxRest = 100 * time.Millisecond, 5 * time.Second
 	dueKeys          = 50_000
@@ -48,14 +48,26 @@ type doubts struct {
 	open      []key         // those in doubt
 	functions bool          // the libraries are in doubt
 	due       time.Time     // of the next fetch
+	dueAsked  time.Time     // the same, if the master waits for an acknowledgement
 	furthest  int64         // no key is ahead beyond this offset
 	kept      int           // how many keys forget has last left
 }
 
 func (d *doubts) any() bool { return len(d.open) > 0 || d.functions }
 
-func (d *doubts) areDue(hurry bool) bool {
-	return d.any() && (hurry || len(d.open) >= dueKeys || time.Now().After(d.due))
+func (d *doubts) areDue(hurry, asked bool) bool {
+	return d.any() && (hurry || len(d.open) >= dueKeys || d.idleTime(asked) <= 0)
+}
+
+// idleTime returns how long the applier may wait for the stream.
+func (d *doubts) idleTime(asked bool) time.Duration {
+	switch {
+	case !d.any():
+		return tick
+	case asked:
+		return min(tick, time.Until(d.dueAsked))
+	}
+	return min(tick, time.Until(d.due))
 }
 
 // skip reports whether one of the keys must not get the command that ends at offset.
@@ -145,8 +157,10 @@ func (a *applier) mend(ctx context.Context) error {
 	if err == nil && d.functions {
 		libraries, err = a.fetchLibraries(ctx)
 	}
-	d.due = time.Now().Add(min(maxRest, max(minRest, restFactor*time.Since(began))))
+	rest := min(maxRest, restFactor*time.Since(began))
+	d.due, d.dueAsked = time.Now().Add(max(minRest, rest)), time.Now().Add(rest)
 	if err != nil {
+		d.dueAsked = d.due
 		if a.source.close(); isFinal(err) {
 			return fmt.Errorf("the source: %w", err)
 		}

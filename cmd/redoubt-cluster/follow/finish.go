@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
@@ -27,8 +28,10 @@ const (
 
 var (
 	errWriters = errors.New("the source is still written to")
-	errBehind  = errors.New("it has not caught up")
-	errLapsed  = errors.New("the pause of expiry has lapsed, so keys may have expired early")
+	errHangUp  = errors.New("it has got SIGHUP, as when its terminal closes, which is no order " +
+		"to switch; nohup prevents that")
+	errBehind = errors.New("it has not caught up")
+	errLapsed = errors.New("the pause of expiry has lapsed, so keys may have expired early")
 )
 
 // takeLease pauses the target's expiry.
@@ -78,21 +81,35 @@ func (m *migration) abandon() {
 }
 
 // finish returns nil if the target has all that the source has, and nobody writes there.
-func (m *migration) finish(ctx context.Context) error {
+func (m *migration) finish(ctx, interrupt context.Context) error {
 	if ctx.Err() != nil {
 		return nil // the cause is reported
+	}
+	// The cause that signal.NotifyContext gives has no exported type.
+	if strings.HasPrefix(context.Cause(interrupt).Error(), syscall.SIGHUP.String()) {
+		return errHangUp
 	}
 	m.finishing.Store(true)
 	defer time.AfterFunc(caughtUpLag, func() {
 		text, _ := m.state()
 		m.say("Not caught up yet: keep the writers paused, or end it with another Ctrl-C. %s", text)
 	}).Stop()
+	if err := m.inAllShards(ctx, (*shard).finish); err != nil {
+		return err
+	}
+	return m.inAllShards(ctx, func(s *shard, ctx context.Context) error {
+		return s.findRival(ctx, true)
+	})
+}
+
+// inAllShards runs f for all at the same time, and returns the first error.
+func (m *migration) inAllShards(ctx context.Context, f func(*shard, context.Context) error) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var shards sync.WaitGroup
 	for _, s := range m.shards {
 		shards.Go(func() {
-			if err := s.finish(ctx); err != nil {
+			if err := f(s, ctx); err != nil {
 				stop(err)
 			}
 		})
@@ -141,7 +158,7 @@ func (s *shard) drain(ctx context.Context, h *history) error {
 			h.deleted.Load() > first.offset && last.changes > first.changes:
 			return fmt.Errorf("%w, at %s", errWriters, last.addr)
 		case settled.offset >= last.offset:
-			s.drained, s.quietFrom = h, first.offset
+			s.drained, s.quietFrom = h, first.position
 			return nil
 		case settled != before:
 			before, moved = settled, time.Now()
@@ -159,22 +176,24 @@ func (s *shard) drain(ctx context.Context, h *history) error {
 // The shard's goroutines have ended.
 func (s *shard) checkEnd() error {
 	switch h := s.latest.Load(); {
-	case s.stoppedInDoubt || h.abandoned.Load() || h != s.drained:
+	case s.stoppedInDoubt || h.abandoned.Load() || h != s.drained ||
+		s.seen.Load().id != s.quietFrom.id:
 		return fmt.Errorf("%w with %s", errBehind, s.seen.Load().addr)
-	case h.wrote.Load() > s.quietFrom:
+	case h.wrote.Load() > s.quietFrom.offset:
 		return fmt.Errorf("%w, at %s", errWriters, s.seen.Load().addr)
 	}
 	return nil
 }
 
 // conclude gives the lease back, and says how the migration has ended.
-func (m *migration) conclude(err error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), finishPatience)
+func (m *migration) conclude(ctx context.Context, err error) error {
+	expiring, cancel := context.WithTimeout(ctx, finishPatience)
 	defer cancel()
 	if err == nil { // RESUME would tell too, but not if it has to be repeated
-		err = m.expiry(ctx, "RENEW", m.lease, leaseSeconds)
+		err = m.expiry(expiring, "RENEW", m.lease, leaseSeconds)
 	}
-	if failed := m.expiry(ctx, "RESUME", m.lease); failed != nil && !errors.Is(failed, errLapsed) {
+	failed := m.expiry(expiring, "RESUME", m.lease)
+	if failed != nil && !errors.Is(failed, errLapsed) {
 		m.say("Keys expire again within %s seconds: %v", leaseSeconds, failed)
 	}
 	switch {
@@ -202,6 +221,10 @@ func (m *migration) conclude(err error) error {
 	m.say("Applied %s, and fetched %s anew. Last followed: %s",
 		show.Number(m.commands.Load(), "command"), show.Number(m.fetched.Load(), "key"),
 		strings.Join(masters, ", "))
+	if err := m.finishUsers(ctx); err != nil {
+		return fmt.Errorf("the keys equal the source's%s, but the users do not: %w.\n"+
+			"Make them with ACL SETUSER before you send the writers to the cluster", but, err)
+	}
 	m.say("The keys equal the source's%s. Send the writers to the cluster", but)
 	return nil
 }

@@ -2,7 +2,7 @@
 // the copy current until the user switches over. The source is a standalone server or a cluster.
 // Each of its masters is a shard here, and shards do not wait for each other.
 //
-// A shard has three goroutines. One asks twice a second who is the master, and for its offset
+// Three goroutines copy a shard. One asks twice a second who is the master, and for its offset
 // (source.go). One acts as that master's replica (link.go): it reads the link all the time and
 // writes what comes into temporary files (spool.go), so a slow target never fills the source's
 // output buffer. A snapshot and the stream behind it are a history. The third goroutine checks the
@@ -25,15 +25,16 @@
 //   - No key expires in the target, whose clock knows nothing of renewals that are still in the
 //     stream: the source's DELs remove them. The pause is a lease (finish.go). If it has lapsed,
 //     all shards load anew.
-//   - The source is told one byte less than what is applied with no key in doubt. So WAIT counts
-//     only writes that are here, and FAILOVER, which wants equal offsets, never picks this link.
-//     The link names no port, so no Sentinel can promote it.
+//   - The source counts the link as a replica. It is told what is applied with no key in doubt, so
+//     WAIT counts only writes that are here. FAILOVER never picks the link (link.go), and it names
+//     no port, so no Sentinel can promote it.
 //   - Keys are removed only when a whole snapshot that replaces them has been checked, and not for
 //     a source that seems to have lost its data.
 //
 // After a broken link or a failover, PSYNC continues the history at the present master. If that is
 // refused, a new history begins. At the first interrupt each master is asked for its offset twice.
-// The keys are equal if nobody has written between the two, and the second is applied (finish.go).
+// The keys are equal if nobody has written between the two, the second is applied (finish.go), and
+// no other server may be the master (rivals.go). ACL users are copied beside all that (users.go).
 package follow
 
 import (
@@ -66,6 +67,7 @@ type options struct {
 	to, from        access.Access
 	replace         bool
 	skipUnsupported bool
+	noUsers         bool
 }
 
 // migration is one run of the command.
@@ -78,6 +80,7 @@ type migration struct {
 	shards    []*shard
 	lease     string // the name of the pause of expiry
 	libraries libraries
+	users     *users // nil with --no-users
 	progress  *show.Progress
 
 	written   atomic.Bool  // the target has been changed
@@ -93,17 +96,26 @@ func run(interrupt context.Context, o *options) error {
 	if err := m.prepare(interrupt); err != nil {
 		return fmt.Errorf("nothing was loaded: %w", err)
 	}
+	m.say("Note: the source counts this program as a replica, in WAIT and min-replicas-to-write, " +
+		"though it cannot be promoted")
 	ctx, stop := context.WithCancelCause(context.WithoutCancel(interrupt))
 	var workers sync.WaitGroup
 	start := func(f func(context.Context) error) { workers.Go(func() { stop(f(ctx)) }) }
 	start(m.keepLease)
+	if m.users != nil {
+		start(m.users.keep)
+	}
 	for _, s := range m.shards {
 		start(s.watch)
+		if s.seen.Load().nodes == nil {
+			_ = s.findRival(ctx, false) // to learn which replicas can be asked
+			start(s.watchPeers)
+		}
 		start(s.receive)
 		start(s.apply)
 	}
 	m.report(ctx, interrupt)
-	err := m.finish(ctx)
+	err := m.finish(ctx, interrupt)
 	err = cmp.Or(context.Cause(ctx), err)
 	stop(nil)
 	workers.Wait()
@@ -112,7 +124,7 @@ func run(interrupt context.Context, o *options) error {
 			err = s.checkEnd()
 		}
 	}
-	return m.conclude(err)
+	return m.conclude(context.WithoutCancel(interrupt), err)
 }
 
 // prepare checks both sides, and pauses the target's expiry.
@@ -126,12 +138,15 @@ func (m *migration) prepare(ctx context.Context) (err error) {
 	if err := m.checkSource(ctx); err != nil {
 		return err
 	}
+	if err := m.checkUsers(ctx); err != nil {
+		return err
+	}
 	return m.takeLease(ctx)
 }
 
 // sourceRights are the ACL rules that the source's user needs, from Redis 7.0 on.
 const sourceRights = "~* +@read +@connection +@transaction +psync +replconf +info +cluster " +
-	"+function"
+	"+function +acl|list"
 
 func (m *migration) checkSource(ctx context.Context) error {
 	switch err := m.findShards(ctx); {

@@ -58,6 +58,7 @@ type history struct {
 	settled atomic.Pointer[position] // applied with no key in doubt; nil: it is not loaded yet
 	wrote   atomic.Int64             // the offset of the last write that expiry cannot have caused
 	deleted atomic.Int64             // the offset of the last one that it can
+	ackNow  chan struct{}            // what the master has asked about is settled
 
 	mu      sync.Mutex // guards what is below
 	marks   []mark     // that are not reached yet
@@ -196,7 +197,8 @@ func (l *link) beginHistory(start position) error {
 		file.close()
 		return err
 	}
-	h := &history{start: start, snapshot: file, spool: newSpool(segmentBytes)}
+	h := &history{start: start, snapshot: file, spool: newSpool(segmentBytes),
+		ackNow: make(chan struct{}, 1)}
 	h.id.Store(&start.id)
 	h.received.Store(start.offset)
 	if last := s.latest.Swap(h); last != nil {
@@ -286,18 +288,34 @@ func (l *link) stream(ctx context.Context) error {
 	}
 }
 
+// acknowledge does so at every tick, and as soon as the master's REPLCONF GETACK is settled.
 func (l *link) acknowledge(ctx context.Context) {
-	for running := true; running; running = pause(ctx, tick) {
-		var offset int64
-		if settled := l.history.settled.Load(); settled != nil {
-			offset = max(0, settled.offset-1)
-		}
+	for ctx.Err() == nil {
 		_ = l.socket.SetWriteDeadline(time.Now().Add(stallTimeout)) // Write fails too
-		ack := client.AppendCommand[any](nil, "REPLCONF", "ACK", offset)
+		ack := client.AppendCommand[any](nil, "REPLCONF", "ACK", l.ackOffset())
 		if _, err := l.socket.Write(ack); err != nil {
 			return // the master ends a link without acknowledgements
 		}
+		select {
+		case <-l.history.ackNow:
+		case <-time.After(tick):
+		case <-ctx.Done():
+		}
 	}
+}
+
+// ackOffset returns what the master is told. FAILOVER would pick this link if that were the
+// master's own offset, so it is one byte less than what is settled. That is enough for WAIT, since
+// the GETACK follows the write. A master that shuts down waits for equal offsets, and loses
+// nothing if what it has sent is still in the spool.
+func (l *link) ackOffset() int64 {
+	if v := l.shard.seen.Load(); v.stopping && v.addr == l.addr {
+		return l.history.received.Load()
+	}
+	if settled := l.history.settled.Load(); settled != nil {
+		return max(0, settled.offset-1)
+	}
+	return 0
 }
 
 // Read waits for the master as long as the link is of use.

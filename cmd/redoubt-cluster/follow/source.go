@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net"
 	"slices"
@@ -50,18 +51,24 @@ type view struct {
 	old      bool   // it is older than Redis 7.0
 	keys     int64
 	changes  int64    // a counter of clients' writes, which expiry does not change
+	stopping bool     // it shuts down, and waits for its replicas
 	leader   string   // the master of a standalone replica
+	linked   bool     // its link to that master is up
 	replicas []string // of a standalone master
+	heard    []string // those of them that have acknowledged just now
 	nodes    []node   // of its cluster, itself first; nil: it is standalone
 	down     bool     // its cluster does not serve
 }
 
 // node is a line of CLUSTER NODES.
 type node struct {
-	addr   string
-	master bool
-	slots  []slotmap.Range
-	moving bool // it imports or migrates a slot
+	addr     string
+	master   bool
+	slots    []slotmap.Range
+	moving   bool // it imports or migrates a slot
+	id       string
+	masterID string
+	epoch    uint64 // of its claim to the slots
 }
 
 // shard follows the master of some slots.
@@ -74,10 +81,11 @@ type shard struct {
 	seen      atomic.Pointer[view]    // of the master
 	arrived   atomic.Int64            // bytes of the snapshot that is coming; -1: there is none
 	trouble   atomic.Pointer[string]  // what was last said to be wrong
+	peers     peers
 
 	leftOut        leftOut  // belongs to the applier
 	drained        *history // what drain has found applied
-	quietFrom      int64    // the offset from which it has found no write
+	quietFrom      position // from which it has found no write
 	stoppedInDoubt bool     // the applier was stopped with keys in doubt
 
 	probing sync.Mutex   // guards what is below, and the order of views
@@ -192,13 +200,20 @@ func parseInfo(info string) *view {
 		case name == "redis_version":
 			major, _, _ := strings.Cut(value, ".")
 			v.old = number(major) < 7
+		case name == "shutdown_in_milliseconds":
+			v.stopping = true
+		case name == "master_link_status":
+			v.linked = value == "up"
 		case name == "master_host":
 			v.leader = net.JoinHostPort(value, access.InfoField(info, "master_port"))
 		case strings.HasPrefix(name, "db"):
 			v.keys += number(subfield(value, "keys"))
 		case strings.HasPrefix(name, "slave") && number(subfield(value, "port")) > 0:
-			v.replicas = append(v.replicas,
-				net.JoinHostPort(subfield(value, "ip"), subfield(value, "port")))
+			addr := net.JoinHostPort(subfield(value, "ip"), subfield(value, "port"))
+			v.replicas = append(v.replicas, addr)
+			if number(subfield(value, "lag")) <= 1 { // replicas acknowledge once a second
+				v.heard = append(v.heard, addr)
+			}
 		}
 	}
 	return v
@@ -225,7 +240,10 @@ func parseNodes(text string, byName bool) (nodes []node, err error) {
 			return nil, fmt.Errorf("CLUSTER NODES has the line %q", line)
 		}
 		names, flags := strings.Split(fields[1], ","), strings.Split(fields[2], ",")
-		n := node{master: slices.Contains(flags, "master")}
+		n := node{master: slices.Contains(flags, "master"), id: fields[0], masterID: fields[3]}
+		if n.epoch, err = strconv.ParseUint(fields[6], 10, 64); err != nil {
+			return nil, fmt.Errorf("CLUSTER NODES has the line %q", line)
+		}
 		addr, _, _ := strings.Cut(names[0], "@")
 		if colon := strings.LastIndex(addr, ":"); colon > 0 {
 			host := addr[:colon]
@@ -322,8 +340,14 @@ func (s *shard) judge(v *view, named bool) error {
 // note keeps what the master has said.
 func (s *shard) note(v *view) {
 	s.known = append([]string{v.addr}, v.others()...)
-	if named := s.from.Addrs[0]; !slices.Contains(s.known, named) {
-		s.known = append(s.known, named)
+	if v.nodes == nil {
+		s.peers.note(v)
+	}
+	// A replica that was promoted is no longer in the old master's list.
+	for _, addr := range append(slices.Sorted(maps.Keys(s.peers.all())), s.from.Addrs[0]) {
+		if !slices.Contains(s.known, addr) {
+			s.known = append(s.known, addr)
+		}
 	}
 	s.seen.Store(v)
 	if h := s.latest.Load(); h != nil && *h.id.Load() == v.id {

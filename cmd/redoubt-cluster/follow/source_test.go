@@ -47,8 +47,8 @@ const someNodes = "a 10.0.0.1:7@17,one.test,shard-id=x master - 0 0 1 connected 
 func TestParseNodes(t *testing.T) {
 	for byName, first := range map[bool]string{false: "10.0.0.1:7", true: "one.test:7"} {
 		nodes, err := parseNodes(someNodes, byName)
-		want := "[{ true [{0 8}] true} {" + first + " true [{9 16383}] false} " +
-			"{[fe80::1]:8 false [] false}]"
+		want := "[{ true [{0 8}] true b - 2} {" + first + " true [{9 16383}] false a - 1} " +
+			"{[fe80::1]:8 false [] false c a 1}]"
 		if got := fmt.Sprint(nodes); got != want || err != nil {
 			t.Errorf("%s, %v; want %s", got, err, want)
 		}

@@ -107,13 +107,13 @@ func (s *spool) wake() {
 	}
 }
 
-// wait waits for a tick at most, and reports whether there may be more to read.
-func (s *spool) wait(ctx context.Context) bool {
+// wait waits no longer than limit, and reports whether there may be more to read.
+func (s *spool) wait(ctx context.Context, limit time.Duration) bool {
 	select {
 	case <-s.more:
 		return true
 	case <-ctx.Done():
-	case <-time.After(tick):
+	case <-time.After(limit):
 	}
 	return false
 }

@@ -32,6 +32,7 @@ type applier struct {
 	offset  int64   // behind the last command that was taken
 	db      int     // of the stream; -1: not selected yet
 	late    bool    // a time that counts from now would be wrong
+	asked   bool    // the master waits for an acknowledgement
 
 	batch     batch
 	doubts    doubts
@@ -96,14 +97,14 @@ func (a *applier) follow(ctx context.Context) error {
 			return a.flush(ctx)
 		case !drained:
 			return fmt.Errorf("the stream of %s: %w", a.seen.Load().addr, err)
-		case a.batch.inTransaction && h.spool.wait(ctx):
+		case a.batch.inTransaction && h.spool.wait(ctx, tick):
 			continue
 		}
 		if err := a.settle(ctx, drained); err != nil {
 			return err
 		}
 		if drained {
-			h.spool.wait(ctx)
+			h.spool.wait(ctx, a.doubts.idleTime(a.asked))
 		}
 	}
 	return nil
@@ -117,16 +118,28 @@ func (a *applier) settle(ctx context.Context, drained bool) error {
 	if err := a.flush(ctx); err != nil {
 		return err
 	}
-	if a.doubts.areDue(drained && a.finishing.Load()) {
+	if a.doubts.areDue(drained && a.finishing.Load(), a.asked) {
 		if err := a.mend(ctx); err != nil {
 			return err
 		}
 	}
 	if !a.doubts.any() {
 		a.history.settled.Store(&position{*a.id, a.offset})
+		a.answer()
 	}
 	a.late = a.seen.Load().old && a.history.lag() > caughtUpLag
 	return a.doubts.forget(a.offset)
+}
+
+// answer has the link acknowledge, if the master has asked for that.
+func (a *applier) answer() {
+	if a.asked {
+		a.asked = false
+		select {
+		case a.history.ackNow <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // take handles one command of the stream.
@@ -136,7 +149,10 @@ func (a *applier) take(ctx context.Context, args [][]byte) error {
 	}
 	name := a.upper(args[0])
 	switch string(name) {
-	case "PING", "REPLCONF", "PUBLISH", "SPUBLISH", "SCRIPT":
+	case "PING", "PUBLISH", "SPUBLISH", "SCRIPT":
+		return nil
+	case "REPLCONF": // GETACK
+		a.asked = true
 		return nil
 	case "MULTI":
 		a.batch.beginTransaction()
