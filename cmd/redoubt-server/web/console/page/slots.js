@@ -56,7 +56,8 @@ function map(survey, moving) {
   const names = survey.groups.map(({ id = "", slots = [], verdict }) => {
     const name = groupName(survey, id);
     const room = Math.min(name.length * letterSlots, rowSlots - 1);
-    const at = slots.flatMap(cut).find((run) => run.end - run.start >= room)?.start;
+    const longestFirst = slots.toSorted((a, b) => size([b]) - size([a]));
+    const at = longestFirst.flatMap(cut).find((run) => run.end - run.start >= room)?.start;
     return at !== undefined && svg("text", {
       class: `name ${verdict === 2 ? "on-down" : hue(id)}`,
       x: percent(at % rowSlots), dx: 4, y: top(at) + 10.5,
