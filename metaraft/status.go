@@ -40,8 +40,8 @@ func (m *Member) HeardLeader() string {
 	return m.Leader()
 }
 
-// Pending describes what the group is waiting for: this node's disk, a leader, more voters, or a
-// rise of the level. It returns "" if the group is settled.
+// Pending describes what the group is waiting for: this node's disk, a leader, more voters, or the
+// decision on the level. It returns "" if the group is settled.
 func (m *Member) Pending() string {
 	if m.replica.Stalled() {
 		return "the metadata log waits for this node's disk"
@@ -61,8 +61,10 @@ func (m *Member) Pending() string {
 	if n := missingVoters(now, m.replica.Configuration()); n > 0 {
 		return fmt.Sprintf("the metadata group lacks %d votes", n)
 	}
+	// An empty list does not show that all nodes are upgraded: it is also that of a member that
+	// replays its log, and that before the leader's first round of questions.
 	if now.Rises(m.opt.Newest) && len(m.Behind()) == 0 {
-		return "the cluster's level is about to rise"
+		return "this node has yet to learn which levels the others know"
 	}
 	return ""
 }
