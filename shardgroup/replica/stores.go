@@ -199,7 +199,7 @@ func (l *logStore) StoreLogs(entries []*raft.Log) error {
 		l.newEntries.stored(entries[len(entries)-1].Index)
 		return nil
 	}
-	defer l.flusher.syncs.Since(time.Now())
+	defer l.flusher.timeAppend(time.Now(), allowance(entries))
 	defer l.stores.writing.Store(nil)
 	err := l.stores.write("store log", func() error { return l.inner.StoreLogs(entries) })
 	if time.Since(began) > l.diskStall {
@@ -315,6 +315,7 @@ type flusher struct {
 	durable atomic.Uint64    // entries up to this index are durable, or were never stored by a leader
 	told    atomic.Uint64    // the highest commit index that this member has sent to others as leader
 	syncs   timing.Histogram // of all appends, deferred or not
+	latest  latestWrites     // the same
 
 	mu     sync.Mutex
 	busy   chan struct{} // guarded by mu; closed when the sync under way has ended; nil: none
@@ -354,10 +355,10 @@ func (f *flusher) store(entries []*raft.Log) error {
 	f.mu.Lock()
 	f.busy = busy
 	f.mu.Unlock()
-	last := entries[len(entries)-1].Index
+	last, allowed := entries[len(entries)-1].Index, allowance(entries)
 	f.ending.Go(func() {
 		err := f.log.Sync()
-		f.syncs.Since(began)
+		f.timeAppend(began, allowed)
 		if err == nil {
 			f.durable.Store(last)
 		}
@@ -368,6 +369,13 @@ func (f *flusher) store(entries []*raft.Log) error {
 		close(busy)
 	})
 	return nil
+}
+
+// timeAppend counts an append that has just ended, and might take some time more for its size.
+func (f *flusher) timeAppend(began time.Time, allowed time.Duration) {
+	now := time.Now()
+	f.syncs.Add(now.Sub(began))
+	f.latest.add(now, now.Sub(began)-allowed)
 }
 
 // underWay returns a channel that is closed when the sync under way has ended, nil if there is
