@@ -146,6 +146,15 @@ groups:
           description: Writes are slow, and masters may change. Give the node a faster disk.
           runbook_url: https://github.com/redoubtdb/redoubt/blob/main/docs/runbook.md#a-disk-that-fails-or-hangs
 
+      - alert: RedoubtClientsRefused
+        expr: redoubt_finding{code=~"out-of-memory|script-busy|max-clients|clients-paused"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses or holds up its clients: {{ $labels.code }}"
+          description: The node is up, so nothing fails over. redoubt-cluster status says what to do.
+          runbook_url: https://github.com/redoubtdb/redoubt/blob/main/docs/runbook.md#clients-are-refused
+
       - alert: RedoubtMemoryFull
         expr: |
           redoubt_memory_used_bytes / ignoring (policy)
@@ -258,7 +267,7 @@ groups:
           runbook_url: https://github.com/redoubtdb/redoubt/blob/main/docs/runbook.md#a-migration-fails
 
       - alert: RedoubtNeedsAttention
-        expr: redoubt_finding{code=~"group-pending|snapshot-failed"} == 1
+        expr: redoubt_finding{code=~"group-pending|snapshot-failed|disk-slow"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:

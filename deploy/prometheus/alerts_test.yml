@@ -315,6 +315,33 @@ tests:
           - {labels: '{alertname="RedoubtMemoryLimit"}', value: 1}
           - {labels: '{alertname="RedoubtTooManyClients"}', value: 1}
 
+  - name: nodes refuse their clients; a short pause and a note fire nothing
+    interval: 15s
+    input_series:
+      - series: 'redoubt_finding{job="redoubt",instance="a",code="out-of-memory"}'
+        values: 1x8 0x60
+      - series: 'redoubt_finding{job="redoubt",instance="a",code="script-busy"}'
+        values: 1x8 0x60
+      - series: 'redoubt_finding{job="redoubt",instance="a",code="max-clients"}'
+        values: 1x8 0x60
+      - series: 'redoubt_finding{job="redoubt",instance="a",code="clients-paused"}'
+        values: 1x8 0x60
+      - series: 'redoubt_finding{job="redoubt",instance="b",code="clients-paused"}'
+        values: 0x6 1x1 0x60
+      - series: 'redoubt_finding{job="redoubt",instance="b",code="weak-fsync"}'
+        values: 1x68
+      - series: 'redoubt_finding{job="redoubt",instance="c",code="disk-slow"}'
+        values: 1x68
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="RedoubtClientsRefused"}', value: 4}
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="RedoubtNeedsAttention"}', value: 1}
+
   - name: certificates and clocks
     interval: 15s
     input_series:

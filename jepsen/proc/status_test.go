@@ -28,6 +28,9 @@ func TestStatus(t *testing.T) {
 		"nodes fail":        statusAsNodesFail,
 		"a node is cut off": statusOfCutNode,
 		"a rolling restart": waitInRollingRestart,
+		"a script runs":     statusOfBusyMaster,
+		"a node is full":    statusAtMaxClients,
+		"notes":             statusNotesSettings,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"math"
 	"runtime/debug"
 	"slices"
 	"sync/atomic"
@@ -12,7 +11,6 @@ import (
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/acl"
 	"github.com/redoubtdb/redoubt/resp/server/config"
-	"github.com/redoubtdb/redoubt/resp/server/health"
 	"github.com/redoubtdb/redoubt/resp/server/info"
 )
 
@@ -75,26 +73,6 @@ func (s *Server) Info() *info.Data {
 	d.CurrentExcessNanos, d.ExpiryPaused = keys.CurrentExcessNanos, keys.Pause.On
 	return d
 }
-
-// AddUsage puts what only the frontend knows into a report's usage.
-func (s *Server) AddUsage(u *health.Usage) {
-	_, rates := s.history.Since(s.counters(), s.started)
-	u.Clients, u.OpsPerSecond = s.clientCount(), rates.Commands
-	u.MemoryBytes = max(u.MemoryBytes, fsm.StartupBytes)
-	u.MaxMemoryBytes = int64(min(s.cfg.Load().Memory.Max, math.MaxInt64))
-	for _, c := range s.history.CommandStats() {
-		u.Commands, u.CommandMicros = u.Commands+c.Calls, u.CommandMicros+c.Micros
-	}
-	for _, n := range s.history.ErrorStats() {
-		u.Errors += n
-	}
-}
-
-// CertificatesInUse returns those that this node shows to others.
-func (s *Server) CertificatesInUse() []health.Certificate { return s.certificates.InUse() }
-
-// UnknownOutcomes counts the requests, forwarded ones too, that were answered INDETERMINATE.
-func (s *Server) UnknownOutcomes() int64 { return s.stats.Unknown.Load() }
 
 // Stats are the counters of the frontend since it was made. All of them only grow.
 type Stats struct {

@@ -36,10 +36,13 @@ type page struct {
 
 func (p page) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %s\n\n", p.paint(p.Verdict, strings.ToUpper(p.Verdict.String())),
+	fmt.Fprintf(&b, "%s: %s\n", p.paint(p.Verdict, strings.ToUpper(p.Verdict.String())),
 		show.Plain(p.Summary))
-	p.writeTable(&b)
-	fmt.Fprintf(&b, "\n%s\n", p.metadata())
+	if len(p.Nodes) > 0 {
+		b.WriteString("\n")
+		p.writeTable(&b)
+		fmt.Fprintf(&b, "\n%s\n", p.metadata())
+	}
 	if a := p.Across; a != (health.Across{}) {
 		fmt.Fprintf(&b, "Across masters: batches %d, aborts %d, slots that wait %d\n", a.Batches,
 			a.Aborts, a.PendingSlots)

@@ -5,10 +5,12 @@ package watch
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v3"
 
@@ -35,7 +37,8 @@ func Status() *cli.Command {
 the verdict:
 
   0  healthy
-  1  it serves, but cannot lose a node or needs attention
+  1  it serves, but cannot lose a node, refuses writes or new clients, or
+     needs attention
   2  slots are down, no node answers, or the command line is wrong
 
 Examples:
@@ -53,7 +56,9 @@ Examples:
 				return failed(cmd, err)
 			}
 			v, err := a.View(ctx)
-			if err != nil {
+			if areAllFull(err) {
+				return turnedAway(cmd, err)
+			} else if err != nil {
 				return failed(cmd, fmt.Errorf("%w%s", err, l.Others()))
 			}
 			return status(cmd, withCutOff(v), &a)
@@ -72,13 +77,18 @@ func status(cmd *cli.Command, v access.View, a *access.Access) (err error) {
 		p := page{Survey: v.Survey, access: a, colour: show.HasColour(os.Stdout)}
 		_, err = io.WriteString(out, p.String())
 	}
+	return exit(v.Verdict, err)
+}
+
+// exit makes a verdict the exit status, unless it could not be printed.
+func exit(v health.Verdict, printing error) error {
 	switch {
-	case err != nil:
-		return show.WithStatus(err, int(health.Down))
-	case v.Verdict == health.Healthy:
+	case printing != nil:
+		return show.WithStatus(printing, int(health.Down))
+	case v == health.Healthy:
 		return nil
 	}
-	return cli.Exit("", int(v.Verdict))
+	return cli.Exit("", int(v))
 }
 
 // withCutOff adds the finding that the node which has answered first is cut off.
@@ -99,16 +109,49 @@ func withCutOff(v access.View) access.View {
 	return v
 }
 
+// areAllFull reports whether each node that was asked has turned the connection away.
+func areAllFull(err error) bool {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return !slices.ContainsFunc(joined.Unwrap(), func(e error) bool { return !areAllFull(e) })
+	}
+	return errors.Is(err, access.ErrMaxClients)
+}
+
+// brief is what status prints as JSON without a survey.
+type brief struct {
+	State    string           `json:"state"`
+	Verdict  health.Verdict   `json:"verdict"`
+	Summary  string           `json:"summary"`
+	Findings []health.Finding `json:"findings"`
+}
+
+// turnedAway ends status when the nodes that it knows serve only the clients that they have.
+func turnedAway(cmd *cli.Command, refusal error) (err error) {
+	s := &health.Survey{
+		Verdict: health.Degraded,
+		Summary: "The nodes that were asked take no new clients, so nothing else is known.",
+	}
+	for line := range strings.SplitSeq(refusal.Error(), "\n") {
+		s.Findings = append(s.Findings, health.Finding{
+			Code: health.MaxClients, Level: health.Warning,
+			Text: strings.ToUpper(line[:1]) + line[1:] + ".",
+			Next: health.MaxClientsAdvice + " (docs/runbook.md#clients-are-refused). " +
+				"To see the rest of a cluster, name another node in --addr.",
+		})
+	}
+	if out := cmd.Root().Writer; cmd.Bool("json") {
+		err = writeJSON(out, brief{s.Verdict.String(), s.Verdict, s.Summary, s.Findings})
+	} else {
+		_, err = io.WriteString(out, page{Survey: s, colour: show.HasColour(os.Stdout)}.String())
+	}
+	return exit(s.Verdict, err)
+}
+
 // failed ends status without a survey. It never ends with 1, which says that the cluster serves.
 func failed(cmd *cli.Command, err error) error {
 	line := cmd.Root().Args().Slice() // the parser may have stopped before the flag
 	if cmd.Bool("json") || slices.Contains(line, "--json") || slices.Contains(line, "-json") {
-		_ = writeJSON(cmd.Root().Writer, struct {
-			State    string           `json:"state"`
-			Verdict  health.Verdict   `json:"verdict"`
-			Summary  string           `json:"summary"`
-			Findings []health.Finding `json:"findings"`
-		}{"unknown", health.Down, "no node has given a survey",
+		_ = writeJSON(cmd.Root().Writer, brief{"unknown", health.Down, "no node has given a survey",
 			[]health.Finding{{Code: noAnswer, Level: health.Critical, Text: err.Error()}}})
 	}
 	return show.WithStatus(err, int(health.Down))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,6 +24,13 @@ const (
 	defaultLimit  = 5 * time.Minute
 	namedProblems = 3 // in the line about progress
 )
+
+// warnings are the findings that wait mentions: the next restart may stop a group, or clients are
+// refused already. It does not wait for their end, since a restart may be the remedy.
+var warnings = []health.Code{
+	health.NoSpareNode, health.NoSpareMachine, health.SingleServer, health.DiskSlow,
+	health.OutOfMemory, health.ScriptBusy, health.MaxClients, health.ClientsPaused,
+}
 
 // Wait returns the command wait.
 func Wait() *cli.Command {
@@ -57,7 +65,7 @@ Examples:
 			fmt.Fprintf(out, "Ready for the next restart: %s up and caught up\n",
 				show.Number(len(s.Nodes), "node"))
 			for _, f := range s.Findings {
-				if f.Code == health.NoSpareNode || f.Code == health.NoSpareMachine {
+				if slices.Contains(warnings, f.Code) {
 					fmt.Fprintln(out, "But:", show.Plain(f.Text))
 				}
 			}

@@ -42,6 +42,8 @@ type monitor struct {
 	node    *Node
 	started time.Time
 	journal *health.Journal
+	// aboutKeys names the directives about keys.
+	aboutKeys []string
 
 	wasReady atomic.Bool
 	// silent has the nodes that missed the latest probe; nil while there is a metadata leader.
@@ -62,7 +64,11 @@ type gathering struct {
 }
 
 func newMonitor(n *Node) *monitor {
-	return &monitor{node: n, started: time.Now(), journal: health.NewJournal(n.Log)}
+	cfg := n.Config.Load()
+	return &monitor{
+		node: n, started: time.Now(), journal: health.NewJournal(n.Log),
+		aboutKeys: slices.DeleteFunc(cfg.Names(), func(s string) bool { return !cfg.ConcernsKeys(s) }),
+	}
 }
 
 // Report returns what this node knows of itself and of the cluster. It calls nobody.

@@ -24,9 +24,13 @@ import (
 // How a node describes itself in a health.Report. Nothing here sends a message, and all of it works
 // while the node starts.
 
-// report is state with the counters of traffic.
+// report is state with the counters of traffic, and with what a survey compares between nodes.
 func (mo *monitor) report() *health.Report {
-	r := mo.state()
+	r, cfg := mo.state(), mo.node.Config.Load()
+	r.Settings.Keys = make(map[string]string, len(mo.aboutKeys))
+	for _, name := range mo.aboutKeys {
+		r.Settings.Keys[name], _ = cfg.Value(name)
+	}
 	if frontend := mo.node.frontend.Load(); frontend != nil {
 		frontend.AddUsage(&r.Usage)
 		crossed := mo.node.proxy.Stats()
@@ -67,7 +71,8 @@ func (mo *monitor) state() *health.Report {
 			FreeBytes: max(n.FreeSpace(), 0), LogBytes: saves.LogBytes, Full: saves.DiskFull,
 			SnapshotFailed: saves.LastSaveFailed, SetAsideStores: saves.SetAsideStores,
 		},
-		Limit: memoryLimit(&n.Config.Load().Memory),
+		Limit:    memoryLimit(&n.Config.Load().Memory),
+		Settings: health.Settings{Single: n.Config.Load().Standalone.Alone, AppendFsync: n.AppendFsync},
 	}
 	if r.Ready = r.NotReady == ""; r.Ready {
 		mo.wasReady.Store(true)
@@ -82,8 +87,15 @@ func (mo *monitor) state() *health.Report {
 	if machine := n.shard.Machine(); machine != nil {
 		r.Usage.Keys, r.Usage.MemoryBytes = machine.Keys(), machine.Bytes()
 	}
+	if g := n.shard.Member(); g != nil {
+		_, age := g.RunningScript()
+		r.Refusals.OOM = g.OOM() != ""
+		r.Refusals.Busy, r.Refusals.ScriptMillis = g.Busy(), age.Milliseconds()
+	}
 	if frontend := n.frontend.Load(); frontend != nil {
-		r.Certificates = frontend.CertificatesInUse()
+		frontend.AddRefusals(&r.Refusals)
+		r.Certificates, r.Settings.OpenPorts = frontend.CertificatesInUse(), frontend.OpenPlainPorts()
+		r.Settings.PasswordDiffers = frontend.PasswordDiffers()
 	}
 	return r
 }
@@ -178,6 +190,7 @@ func (mo *monitor) replica(
 		Kind: kind, Group: id, Leader: slotmap.NodeOf(leader), Term: term,
 		Leading: r.IsLeader() && kind != health.KindWitness, Stalled: r.Stalled(),
 		CommitIndex: r.CommitIndex(), LastIndex: r.LastIndex(), AppliedIndex: r.AppliedIndex(),
+		SlowMillis: r.SlowWrites().Milliseconds(),
 	}
 	progress := r.Progress()
 	for _, s := range r.Configuration().Servers {

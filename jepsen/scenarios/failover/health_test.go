@@ -2,6 +2,7 @@ package failover
 
 import (
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"regexp"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/redoubtdb/redoubt/jepsen/sim"
 	"github.com/redoubtdb/redoubt/jepsen/sim/simtest"
 	"github.com/redoubtdb/redoubt/resp/server/health"
+	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // What CLUSTER HEALTH, CLUSTER INFO, CLUSTER NODES and the log say of outages.
@@ -206,6 +208,123 @@ func TestHealthOfOneNode(t *testing.T) {
 			awaitHealth(t, c, 2, health.Healthy, "")
 			time.Sleep(10 * time.Second)
 			wantLine(t, news(), "over: ", "code="+string(code))
+		}
+	})
+}
+
+// A master that refuses or holds up all writes is a finding for as long as it does, and a cache
+// that evicts is none. Nodes stay ready and the cluster settled, so that it can be mended.
+func TestHealthOfRefusingMaster(t *testing.T) {
+	simtest.Simulate(t, 3, 1, func(t *testing.T, c *sim.Cluster) {
+		master := c.Master(0)
+		admin := simtest.ConnectTo(t, c, master)
+		send := func(line string) {
+			if reply := admin.Do(strings.Fields(line)...); reply.Err != nil {
+				t.Fatalf("%s: %v", line, reply.Err)
+			}
+		}
+		worst := func() (code health.Code) {
+			s := survey(t, c, (master+1)%3)
+			if !s.Settled || !c.Node(master).Report().Ready {
+				t.Errorf("not settled or not ready: %+v", s.Findings)
+			}
+			if s.Verdict != health.Healthy {
+				code = s.Findings[0].Code
+			}
+			return code
+		}
+		fill := func() {
+			for key := range 20 {
+				send(fmt.Sprint("SETRANGE ", key, " 100000 x"))
+			}
+		}
+		fill()
+		awaitHealth(t, c, master, health.Healthy, "")
+		for _, step := range []struct {
+			line string
+			want health.Code
+		}{
+			{"CONFIG SET maxmemory 4mb", health.OutOfMemory},
+			{"CONFIG SET maxmemory-policy volatile-lru", health.OutOfMemory}, // no key has a TTL
+			{"CONFIG SET maxmemory-policy allkeys-lru", ""},
+			{"CONFIG SET maxclients 1", health.MaxClients},
+			{"CONFIG SET maxclients 100", ""},
+			{"CLIENT PAUSE 60000 WRITE", health.ClientsPaused},
+			{"CLIENT UNPAUSE", ""},
+		} {
+			send(step.line)
+			time.Sleep(5 * time.Second)
+			if got := worst(); got != step.want {
+				t.Errorf("after %s the worst finding is %q, want %q", step.line, got, step.want)
+			}
+		}
+		fill()
+		if got, evicted := worst(), c.Info(master, "evicted_keys", "INFO"); got != "" || evicted == "0" {
+			t.Errorf("a cache that has evicted %s keys has the finding %q", evicted, got)
+		}
+	})
+}
+
+// A witness's slow disk delays no write, and is a finding all the same. One slow write is none.
+func TestHealthOfSlowWitness(t *testing.T) {
+	simtest.Simulate(t, 6, 3, func(t *testing.T, c *sim.Cluster) {
+		g := simtest.ShardWithoutMetaLeader(t, c)
+		write := func(times int) {
+			for range times {
+				simtest.Do(t, c, g.Master, "SET", sim.KeyOf(g.Slot), "value")
+				time.Sleep(time.Second)
+			}
+		}
+		slow := func() bool {
+			return slices.ContainsFunc(survey(t, c, g.Master).Findings, func(f health.Finding) bool {
+				return f.Code == health.DiskSlow && strings.HasPrefix(f.Text, c.Addr(g.Witness))
+			})
+		}
+		c.SlowDisk(g.Witness, 400*time.Millisecond)
+		if write(1); slow() {
+			t.Error("one write makes a slow disk")
+		}
+		if write(10); !slow() || survey(t, c, g.Master).Verdict != health.Degraded {
+			t.Errorf("a slow witness: %+v", survey(t, c, g.Master).Findings)
+		}
+		c.SlowDisk(g.Witness, 0)
+		if write(3); slow() {
+			t.Error("the finding outlasts its cause")
+		}
+	})
+}
+
+// Settings that an operator may have chosen are noted, and leave the cluster healthy.
+func TestHealthNotesSettings(t *testing.T) {
+	simtest.Simulate(t, 3, 1, func(t *testing.T, c *sim.Cluster) {
+		simtest.Do(t, c, 1, "CONFIG", "SET", "appendfsync", "always") // holds from the next start
+		simtest.Do(t, c, 2, "CONFIG", "SET", "notify-keyspace-events", "Ex", "slowlog-max-len", "1")
+		s := awaitHealth(t, c, 0, health.Healthy, health.WeakFsync)
+		if f := s.Findings; len(f) != 2 || len(f[0].Nodes) != 3 ||
+			strings.Contains(f[1].Text, "slowlog") ||
+			!strings.Contains(f[1].Text, `"xE" at `+c.Addr(2)) {
+			t.Errorf("%+v", f)
+		}
+	}, "--appendonly", "yes", "--appendfsync", "everysec")
+}
+
+// The first node of an upgrade promises no rise of the level at any moment of its start.
+func TestHealthInUpgrade(t *testing.T) {
+	simtest.SimulateAs(t, slotmap.NewestLevel-1, 6, 3, func(t *testing.T, c *sim.Cluster) {
+		simtest.DelayLinks(c)
+		c.Stop(0)
+		c.Hosts[0].Newest = slotmap.NewestLevel
+		if err := c.Start(0); err != nil {
+			t.Fatal(err)
+		}
+		for range 2000 {
+			if why := c.Node(0).Report().Replica("").Pending; strings.Contains(why, "rise") {
+				t.Fatal(why)
+			}
+			time.Sleep(time.Millisecond)
+		}
+		if s := awaitHealth(t, c, 0, health.Healthy, health.UpgradePending); !s.Settled {
+			t.Errorf("it waits for %q", s.Unsettled)
 		}
 	})
 }

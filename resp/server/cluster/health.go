@@ -25,7 +25,8 @@ type Health interface {
 func healthCommands() []Command {
 	return []Command{
 		{Run: (*Handler).health, Spec: &command.Spec{
-			Name: "health", Arity: 2, Flags: flagsAdmin, Since: "7.0.0", Tips: []string{vague},
+			Name: "health", Arity: 2, Since: "7.0.0", Tips: []string{vague},
+			Flags:      flagsAdmin | command.AllowBusy, // it tells of the script
 			Summary:    "Ask all nodes how they are, and answer a verdict with its reasons as JSON",
 			Complexity: "O(N) for N nodes",
 		}},

@@ -83,6 +83,15 @@ func (j *judge) findDiskFaults(id slotmap.NodeID, r *Report) {
 		j.fault(DiskHangs, id, "Check the disk, and replace the node if it fails",
 			"waits for a write to its disk")
 	}
+	var slowMillis int64
+	for _, member := range r.Replicas {
+		slowMillis = max(slowMillis, member.SlowMillis)
+	}
+	if slowMillis > 0 {
+		j.fault(DiskSlow, id, "Give it a faster disk, or raise cluster-node-timeout on all nodes",
+			"takes %d ms or more for a write to its disk, so failovers that need its vote are slow",
+			slowMillis)
+	}
 	if r.Disk.SnapshotFailed && r.Ready { // a replica that catches up cannot take one
 		j.fault(SnapshotFailed, id, "Mend what the node logs, and send it BGSAVE",
 			"has failed to write a snapshot, so its log grows")

@@ -70,6 +70,16 @@ const (
 	UpgradePending   Code = "upgrade-pending"
 	ExpiryPaused     Code = "expiry-paused"
 	OneMachine       Code = "one-machine"
+	OutOfMemory      Code = "out-of-memory"
+	ScriptBusy       Code = "script-busy"
+	MaxClients       Code = "max-clients"
+	ClientsPaused    Code = "clients-paused"
+	DiskSlow         Code = "disk-slow"
+	WeakFsync        Code = "weak-fsync"
+	DirectivesDiffer Code = "directives-differ"
+	PasswordDiffers  Code = "password-differs"
+	PlainPortOpen    Code = "plain-port-open"
+	SingleServer     Code = "single-server"
 )
 
 // Rule describes a code.
@@ -83,6 +93,8 @@ type Rule struct {
 const (
 	lostMajority = "a-majority-is-lost"
 	network      = "nodes-do-not-reach-each-other"
+	badDisk      = "a-disk-that-fails-or-hangs"
+	refused      = "clients-are-refused"
 )
 
 var rules = []Rule{
@@ -93,7 +105,12 @@ var rules = []Rule{
 	{NodeDown, Warning, "a node does not answer", network},
 	{SlotsPending, Warning, "slots wait for a batch across masters", lostMajority},
 	{DiskFull, Warning, "a disk is full", "a-full-disk"},
-	{DiskHangs, Warning, "a disk hangs", "a-disk-that-fails-or-hangs"},
+	{DiskHangs, Warning, "a disk hangs", badDisk},
+	{OutOfMemory, Warning, "a master answers writes with OOM", refused},
+	{ScriptBusy, Warning, "a script holds up a node's clients", refused},
+	{MaxClients, Warning, "a node turns new clients away", refused},
+	{ClientsPaused, Warning, "CLIENT PAUSE holds a node's clients", refused},
+	{DiskSlow, Warning, "a disk is too slow", badDisk},
 	{MemoryLimit, Warning, "a node is near its memory limit", "a-memory-limit"},
 	{MemberHeld, Warning, "a process dies at an entry", "entries-at-which-processes-die"},
 	{MembersDiffer, Warning, "members of a group have differed", "members-that-differ"},
@@ -112,7 +129,12 @@ var rules = []Rule{
 	{Indeterminate, Note, "writes were lately answered INDETERMINATE", ""},
 	{UpgradePending, Note, "nodes hold the level back", ""},
 	{ExpiryPaused, Note, "no key expires, as during a live import", ""},
+	{PlainPortOpen, Note, "a plain port needs neither certificate nor password", ""},
+	{PasswordDiffers, Note, "a node's configured password is not the cluster's", ""},
+	{WeakFsync, Note, "a loss of power can lose acknowledged writes", ""},
+	{DirectivesDiffer, Note, "members of a group differ in directives about keys", ""},
 	{OneMachine, Note, "all nodes are on one machine", ""},
+	{SingleServer, Note, "a single server has no replica", ""},
 }
 
 // Rules returns all codes, the worst first.

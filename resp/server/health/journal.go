@@ -42,6 +42,8 @@ func (c Code) topic() Code {
 		return outage
 	case DiskLow:
 		return DiskFull
+	case DiskSlow:
+		return DiskHangs
 	}
 	return c
 }

@@ -53,6 +53,8 @@ func Judge(o Observation) *Survey {
 	j.findCutLinks()
 	j.findPending()
 	j.findFaults()
+	j.findRefusals()
+	j.findSettings()
 	j.addAcross()
 	j.conclude()
 	return &j.s
@@ -254,13 +256,14 @@ func describe(n *slotmap.Node) Node {
 	return node
 }
 
-// shortened returns a report without what a survey has elsewhere.
+// shortened returns a report without what a survey has elsewhere, or only compares.
 func shortened(r *Report) *Report {
 	if r == nil {
 		return nil
 	}
 	short := *r
 	short.Replicas, short.Migrations, short.Findings = slices.Clone(r.Replicas), nil, nil
+	short.Settings.Keys = nil
 	for i := range short.Replicas {
 		short.Replicas[i].Members = nil
 	}

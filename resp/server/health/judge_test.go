@@ -241,6 +241,36 @@ func upgradeCases() []judgeCase {
 	}
 }
 
+func settingCases() []judgeCase {
+	maxmemory := func(w *world, value string, nodes ...int) {
+		for _, i := range nodes {
+			w.Reports[id(i)].Settings.Keys = map[string]string{"maxmemory": value, "lfu-decay-time": "1"}
+		}
+	}
+	return []judgeCase{
+		{name: "a single server", masters: 1, layout: "a", codes: "single-server",
+			happens: func(w *world) { w.Reports[id(0)].Settings.Single = true }},
+		{name: "only a replica has no memory", masters: 1, layout: "a b c",
+			happens: func(w *world) { w.Reports[id(1)].Refusals.OOM = true }},
+		{name: "no memory by the limit of the process", masters: 1, layout: "a b c",
+			happens: func(w *world) {
+				w.Reports[id(0)].Refusals.OOM, w.Reports[id(0)].Limit.Short = true, true
+			}, verdict: Degraded, codes: "out-of-memory memory-limit", says: "or raise the limit"},
+		{name: "two passwords differ", masters: 1, layout: "a b c", happens: func(w *world) {
+			w.Reports[id(1)].Settings.PasswordDiffers = true
+			w.Reports[id(2)].Settings.PasswordDiffers = true
+		}, codes: "password-differs", says: "configuration of b:7001, c:7002."},
+		{name: "members differ", masters: 1, layout: "a b c",
+			happens: func(w *world) { maxmemory(w, "0", 0, 1); maxmemory(w, "9", 2) },
+			codes:   "directives-differ",
+			says:    `: maxmemory is "0" at a:7000, "0" at b:7001, "9" at c:7002.`},
+		{name: "groups and witnesses differ", masters: 3, layout: "a b c d e f",
+			happens: func(w *world) { maxmemory(w, "0", 0, 3); maxmemory(w, "9", 1, 4, 2, 5) }},
+		{name: "the master tells no directives, as release 0.3.0", masters: 1, layout: "a b c",
+			happens: func(w *world) { maxmemory(w, "9", 1, 2) }},
+	}
+}
+
 // faultCases has a case for each fault of one node.
 func faultCases() (cases []judgeCase) {
 	expires := func(days time.Duration) func(*Report, *Replica) {
@@ -260,6 +290,16 @@ func faultCases() (cases []judgeCase) {
 		{MemoryLimit, func(r *Report, _ *Replica) { r.Limit.KeyBytes, r.Usage.MemoryBytes = 100, 91 }},
 		{"", func(r *Report, _ *Replica) { r.Limit.KeyBytes, r.Usage.MemoryBytes = 100, 89 }},
 		{DiskHangs, func(_ *Report, own *Replica) { own.Stalled = true }},
+		{DiskSlow, func(_ *Report, own *Replica) { own.SlowMillis = 400 }},
+		{OutOfMemory, func(r *Report, _ *Replica) { r.Refusals.OOM = true }},
+		{ScriptBusy, func(r *Report, _ *Replica) { r.Refusals.Busy = true }},
+		{ScriptBusy, func(r *Report, _ *Replica) { r.Refusals.ScriptMillis = 6000 }},
+		{"", func(r *Report, _ *Replica) { r.Refusals.ScriptMillis = 900 }},
+		{MaxClients, func(r *Report, _ *Replica) { r.Refusals.MaxClients = 10 }},
+		{ClientsPaused, func(r *Report, _ *Replica) { r.Refusals.PauseMillis = 9000 }},
+		{WeakFsync, func(r *Report, _ *Replica) { r.Settings.AppendFsync = "everysec" }},
+		{"", func(r *Report, _ *Replica) { r.Settings.AppendFsync = "always" }},
+		{PlainPortOpen, func(r *Report, _ *Replica) { r.Settings.OpenPorts = []int{7000, 6379} }},
 		{SnapshotFailed, func(r *Report, _ *Replica) { r.Disk.SnapshotFailed = true }},
 		{StoresSetAside, func(r *Report, _ *Replica) { r.Disk.SetAsideStores = 1 }},
 		{CertificateEnds, expires(13)}, {CertificateEnds, expires(-1)}, {"", expires(15)},
@@ -284,7 +324,8 @@ func faultCases() (cases []judgeCase) {
 
 func TestJudge(t *testing.T) {
 	found := map[Code]bool{}
-	for _, c := range slices.Concat(layoutCases(), outageCases(), upgradeCases(), faultCases()) {
+	cases := slices.Concat(layoutCases(), outageCases(), upgradeCases(), settingCases(), faultCases())
+	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld(t, c.masters, c.layout)
 			if c.happens != nil {

@@ -179,9 +179,9 @@ func (j *judge) replacement(id slotmap.NodeID) []string {
 	return []string{j.addr(id), "NEW-HOST:PORT"}
 }
 
-// survives reports whether a group goes on without some of its members: a majority must be left,
+// Survives reports whether a group goes on without some of its members: a majority must be left,
 // and in it a member with the data.
-func (g *Group) survives(fails func(Member) bool) bool {
+func (g *Group) Survives(fails func(Member) bool) bool {
 	return g.votersUp(func(m Member) bool { return !fails(m) }) >= g.majority() &&
 		g.votersUp(func(m Member) bool { return !fails(m) && !m.Witness }) > 0
 }
@@ -194,7 +194,7 @@ func (j *judge) weakSpot(g *Group, place func(*slotmap.Node) string) string {
 		if !m.Voter || !m.Up {
 			continue
 		}
-		if at := of(m); at != "" && !g.survives(func(o Member) bool { return of(o) == at }) {
+		if at := of(m); at != "" && !g.Survives(func(o Member) bool { return of(o) == at }) {
 			return at
 		}
 	}
@@ -216,8 +216,19 @@ func (j *judge) count(place func(*slotmap.Node) string) int {
 	return len(places)
 }
 
+// isSingle reports whether the cluster is one server with cluster-enabled no.
+func (j *judge) isSingle() bool {
+	own := j.Reports[j.Observer]
+	return own != nil && own.Settings.Single
+}
+
 // findWeakGroups finds the groups that serve, and cannot lose a node, a machine or a zone.
 func (j *judge) findWeakGroups() {
+	if j.isSingle() {
+		j.add(Finding{Code: SingleServer,
+			Text: "This is a single server: no other node has its keys, or takes over"})
+		return
+	}
 	machines, zones := j.count(machineOf), j.count(zoneOf)
 	var noSpare []*Group
 	var crowded []string

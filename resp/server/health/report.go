@@ -35,6 +35,8 @@ type Report struct {
 	NotReady string `json:"not_ready,omitempty"`
 
 	Usage        Usage         `json:"usage"`
+	Refusals     Refusals      `json:"refusals,omitzero"`
+	Settings     Settings      `json:"settings,omitzero"`
 	Disk         Disk          `json:"disk"`
 	Limit        Limit         `json:"memory_limit,omitzero"`
 	Certificates []Certificate `json:"certificates,omitempty"`
@@ -75,6 +77,32 @@ type Usage struct {
 	// coordinator, and given up.
 	CrossBatches uint64 `json:"cross_batches,omitempty"`
 	CrossAborts  uint64 `json:"cross_aborts,omitempty"`
+}
+
+// Refusals says why a node that is up does not serve its clients. It is zero if the node does, and
+// in the reports of release 0.3.0.
+type Refusals struct {
+	// OOM says that the keys may not grow, and that none can be evicted. A replica tells so too,
+	// though only a master refuses writes.
+	OOM bool `json:"oom,omitempty"`
+	// Busy says that a script has run for longer than busy-reply-threshold. ScriptMillis is the age
+	// of the oldest one that runs.
+	Busy         bool  `json:"busy,omitempty"`
+	ScriptMillis int64 `json:"script_millis,omitempty"`
+	MaxClients   int   `json:"max_clients,omitempty"`  // maxclients, if the node has that many
+	PauseMillis  int64 `json:"pause_millis,omitempty"` // what is left of a CLIENT PAUSE
+}
+
+// Settings is what is judged of a node's configuration. It is zero in the reports of release 0.3.0.
+type Settings struct {
+	Single      bool   `json:"single,omitempty"`      // cluster-enabled no
+	AppendFsync string `json:"appendfsync,omitempty"` // the one in force
+	// PasswordDiffers says that the configuration's password is not the cluster's.
+	PasswordDiffers bool `json:"password_differs,omitempty"`
+	// OpenPorts take clients without TLS and password, while a TLS port demands certificates.
+	OpenPorts []int `json:"open_ports,omitempty"`
+	// Keys has the values of the directives about keys, by name. A survey leaves it out.
+	Keys map[string]string `json:"keys,omitempty"`
 }
 
 // Disk is the state of a node's data directory.
@@ -128,6 +156,9 @@ type Replica struct {
 	Moving  bool   `json:"moving,omitempty"`  // keys of slots are on their way, to or from the group
 	Advice  string `json:"advice,omitempty"`  // what to do, if the group waits for an operator
 	Stalled bool   `json:"stalled,omitempty"` // a write to the disk hangs
+	// SlowMillis is how long each of the latest writes to the log has taken at least, if that is too
+	// long for cluster-node-timeout.
+	SlowMillis int64 `json:"slow_millis,omitempty"`
 
 	// Of the node's own data group only. INFO raft explains them.
 	Held             uint64                     `json:"held,omitempty"`
