@@ -250,6 +250,8 @@ func TestLifeOfACluster(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "10 11 20 21 30 31")
 	f.stutter("create @10 @11 @20 @21 @30 @31", "a cluster already")
+	f.run("create @10 @11 @20 @21 @30 @31", "It survives the loss of any one machine.",
+		"two machines can stop it, and if the disks are gone, take 33 % of the keys.")
 	f.mastersAreSpread(f.healthy("31", 2, 2, 2))
 	check := f.write("10 20")
 
@@ -288,6 +290,28 @@ func (f *fleet) mastersAreSpread(s *health.Survey) {
 	}
 	if len(machines) != len(s.Groups) {
 		f.Errorf("%d masters are on the machines %v", len(s.Groups), machines)
+	}
+}
+
+// One more master is the remedy for a cluster that answers OOM, so that must not stand in its way.
+func TestAddToFullCluster(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "10 20")
+	f.run("create @10 --replicas 0")
+	for i := range 40 {
+		f.call(f.addr("10"), fmt.Sprint("SETRANGE ", i, " 100000 x"))
+	}
+	f.call(f.addr("10"), "CONFIG SET maxmemory 6500kb")
+	full := func() bool {
+		return slices.ContainsFunc(f.survey("10").Findings,
+			func(found health.Finding) bool { return found.Code == health.OutOfMemory })
+	}
+	if !full() {
+		t.Fatalf("a full master has the findings %+v", f.survey("10").Findings)
+	}
+	f.run("add --addr @10 @20")
+	if !proc.Until(patience, func() bool { return !full() }) {
+		t.Errorf("with two masters: %+v", f.survey("10").Findings)
 	}
 }
 

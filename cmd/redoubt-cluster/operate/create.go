@@ -231,7 +231,8 @@ func (o *Operator) assign(ctx context.Context, id slotmap.NodeID, slots slotmap.
 	})
 }
 
-// awaitServing ends create: it waits until each of the nodes is up, and all slots are served.
+// awaitServing ends create: it waits until each of the nodes is up, and all slots are served. It
+// then says which losses the cluster survives.
 func (o *Operator) awaitServing(ctx context.Context, all []*candidate) error {
 	err := o.await(ctx, func(s *health.Survey) error {
 		for _, c := range all {
@@ -247,7 +248,13 @@ func (o *Operator) awaitServing(ctx context.Context, all []*candidate) error {
 	if err != nil {
 		return err
 	}
-	return o.finish(ctx)
+	if err := o.finish(ctx); err != nil {
+		return err
+	}
+	for _, line := range losses(o.survey) {
+		o.say("%s", line)
+	}
+	return nil
 }
 
 // AddMasters makes new groups of the nodes, one unless shape says otherwise, and gives them their
