@@ -278,8 +278,23 @@ func clusterCommands() []front {
 	subs = append(subs, backupCommand(), helpFront("cluster", "5.0.0", cluster.Help()...))
 	for i := range subs {
 		subs[i].standalone, subs[i].whileLoading = refuse(errNoCluster), true
+		if name := subs[i].spec.Name; name == "health" || name == "backup" {
+			subs[i].standalone = onlyIfAlone(subs[i].run)
+		}
 	}
 	return family(container, subs...)
+}
+
+// onlyIfAlone lets a single server, which has no cluster port, run a subcommand of CLUSTER that
+// redoubt-cluster needs. Clients that probe for a cluster use none of these.
+func onlyIfAlone(run runner) runner {
+	return func(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
+		if s.cfg.Load().Standalone.Alone {
+			run(s, c, args, w)
+		} else {
+			w.Error(errNoCluster)
+		}
+	}
 }
 
 // commandCommands is COMMAND, which package describe answers. Without a subcommand it lists all

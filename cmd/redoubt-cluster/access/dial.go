@@ -38,7 +38,8 @@ var (
 	ErrLoading = errors.New("it is still loading its data")
 	// ErrMaxClients is returned when a server turns the connection away because of maxclients.
 	ErrMaxClients = errors.New("turns new clients away: it has reached maxclients")
-	// ErrNotANode is returned when what answers is not the cluster port of a Redoubt node.
+	// ErrNotANode is returned when what answers is neither the cluster port of a Redoubt node nor a
+	// single server.
 	ErrNotANode = errors.New("name the cluster port of a Redoubt node")
 	// ErrSeveralClusters is returned when the named nodes are not in the same cluster.
 	ErrSeveralClusters = errors.New("name the nodes of one cluster")
@@ -58,13 +59,14 @@ func (a *Access) DialWithin(
 	return a.open(ctx, addr, limit, func(c *client.Conn) error { return a.login(c, addr) })
 }
 
-// dialNode is Dial that accepts only the cluster port of a Redoubt node.
+// dialNode is Dial that accepts only a Redoubt node.
 func (a *Access) dialNode(ctx context.Context, addr string) (*client.Conn, error) {
 	return a.open(ctx, addr, CallTimeout, func(c *client.Conn) error {
 		if err := a.login(c, addr); err != nil {
 			return err
 		}
-		return checkNode(c, addr)
+		_, err := checkNode(c, addr)
+		return err
 	})
 }
 
@@ -218,25 +220,36 @@ func busHint(addr string) string {
 	return ""
 }
 
-// checkNode returns ErrNotANode for a standalone or Sentinel port, and for another kind of server.
-// A user who may not run INFO passes.
-func checkNode(c *client.Conn, addr string) error {
+// checkNode returns ErrNotANode for a Sentinel port, and for another kind of server. A user who may
+// not run INFO passes. So does a standalone port: only its answer to CLUSTER tells whether it is a
+// single server.
+func checkNode(c *client.Conn, addr string) (standalone bool, err error) {
 	reply := c.Do("INFO", "server")
 	info := reply.Value.String()
-	switch mode := InfoField(info, "redis_mode"); {
+	mode := InfoField(info, "redis_mode")
+	switch {
 	case client.Broken(reply):
-		return fmt.Errorf("the node at %s: %w", addr, reply.Err)
+		return false, fmt.Errorf("the node at %s: %w", addr, reply.Err)
 	case reply.Err != nil:
-		return nil
 	case mode == "sentinel":
-		return fmt.Errorf("%s is a Sentinel port: %w", addr, ErrNotANode)
+		return false, fmt.Errorf("%s is a Sentinel port: %w", addr, ErrNotANode)
 	case InfoField(info, "redoubt_version") == "":
-		return fmt.Errorf("%s is a Redis server (%q), not Redoubt: %w", addr,
+		return false, fmt.Errorf("%s is a Redis server (%q), not Redoubt: %w", addr,
 			InfoField(info, "redis_version"), ErrNotANode)
-	case mode == "standalone":
-		return fmt.Errorf("%s is a standalone port: %w", addr, ErrNotANode)
 	}
-	return nil
+	return mode == "standalone", nil
+}
+
+// StandaloneError is the error for a port that has refused CLUSTER: see FromStandalonePort.
+func StandaloneError(addr string) error {
+	return fmt.Errorf("%s is a standalone port, or a single server before release 0.4.0: %w", addr,
+		ErrNotANode)
+}
+
+// SingleError is the error of a command that needs a cluster, and has met a single server.
+func SingleError(addr string) error {
+	return explained{addr + " is a single server, which cannot have peers: restart it with port " +
+		"and standalone-port in place of cluster-enabled no, and name that port", ErrNotANode}
 }
 
 // Call runs one command on a node, over a new connection. It returns when ctx ends; the command may
@@ -255,8 +268,8 @@ func (a *Access) Call(ctx context.Context, addr string, words ...string) (resp.V
 	return reply, err
 }
 
-// First returns a connection to the first of Addrs that answers, and its address. It is the
-// cluster port of a Redoubt node.
+// First returns a connection to the first of Addrs that answers, and its address. It is a Redoubt
+// node.
 func (a *Access) First(ctx context.Context) (*client.Conn, string, error) {
 	var errs []error
 	for _, addr := range a.Addrs {

@@ -41,6 +41,7 @@ type View struct {
 	From string // the address of the node that has made it
 	// CutOff is the address of a node that has answered first, but reaches fewer nodes; or "".
 	CutOff string
+	Single bool // it comes from a single server
 }
 
 // answer is what one node has said.
@@ -48,12 +49,16 @@ type answer struct {
 	addr   string
 	survey *health.Survey
 	others []string // the nodes that it lists, if it has no survey
+	single bool
 	err    error
 }
 
-// SurveyAt returns the survey of one node, whichever cluster it is in.
+// SurveyAt returns the survey of one node, whichever cluster it is in. It refuses a single server.
 func (a *Access) SurveyAt(ctx context.Context, addr string) (*health.Survey, error) {
 	got := a.ask(ctx, addr)
+	if got.err == nil && got.single {
+		return nil, SingleError(addr)
+	}
 	return got.survey, got.err
 }
 
@@ -76,7 +81,7 @@ func (a *Access) View(ctx context.Context) (View, error) {
 		return View{}, a.noSurvey(ctx, failed)
 	}
 	a.cluster = first.survey.Cluster
-	v := View{Survey: first.survey, From: first.addr}
+	v := View{Survey: first.survey, From: first.addr, Single: first.single}
 	if missed := a.addrsOf(v.Survey, false); len(missed) > 0 &&
 		(v.Verdict == health.Down || 2*len(missed) >= len(v.Nodes)) {
 		for _, other := range a.askAll(ctx, missed) {
@@ -212,11 +217,11 @@ func (a *Access) ask(ctx context.Context, addr string) answer {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	got := answer{addr: addr}
-	c, err := a.open(ctx, addr, surveyTimeout, func(c *client.Conn) error {
-		if err := a.login(c, addr); err != nil && !errors.Is(err, ErrLoading) {
-			return err
+	c, err := a.open(ctx, addr, surveyTimeout, func(c *client.Conn) (err error) {
+		if err = a.login(c, addr); err == nil || errors.Is(err, ErrLoading) {
+			got.single, err = checkNode(c, addr) // other standalone ports give no survey
 		}
-		return checkNode(c, addr)
+		return err
 	})
 	if got.err = err; err != nil {
 		return got
@@ -229,6 +234,8 @@ func (a *Access) ask(ctx context.Context, addr string) answer {
 		got.survey, got.err = parseSurvey(addr, reply.Value.Bytes())
 	case ctx.Err() != nil:
 		got.err = a.explain(ctx, addr, ctx.Err())
+	case FromStandalonePort(err):
+		got.err = StandaloneError(addr)
 	case hasCode(err, "NOPERM"):
 		got.err = fmt.Errorf("the node at %s: %v: %w", addr, err, ErrNoPermission)
 	case hasCode(err, "LOADING"):

@@ -37,7 +37,7 @@ func Command() *cli.Command {
 	j := &job{}
 	return &cli.Command{
 		Name:      "backup",
-		Usage:     "save one moment of the whole cluster, while it serves",
+		Usage:     "save one moment of a cluster or a single server, while it serves",
 		ArgsUsage: "DIRECTORY | -",
 		Description: `Saves the keys of all masters, the users and the functions as they were at one
 moment. Writes are paused for some milliseconds; reads go on, and slots may be moving.
@@ -58,10 +58,7 @@ Examples:
 			if err := j.parse(cmd); err != nil {
 				return err
 			}
-			if err := j.run(ctx); errors.Is(err, access.ErrNotANode) {
-				return fmt.Errorf("no backup was made: %w. A single server has none: "+
-					"redis-cli --rdb FILE takes its backup", err)
-			} else if err != nil {
+			if err := j.run(ctx); err != nil {
 				return fmt.Errorf("no backup was made: %w", err)
 			}
 			return nil
@@ -214,6 +211,8 @@ func explain(reply client.Reply, addr string) error {
 	switch text := strings.TrimPrefix(reply.Err.Error(), "ERR "); {
 	case client.Broken(reply):
 		return lostError{fmt.Errorf("the node at %s: %w", addr, reply.Err)}
+	case access.FromStandalonePort(reply.Err):
+		return access.StandaloneError(addr)
 	case strings.HasPrefix(text, "NOPERM"):
 		return fmt.Errorf("%s: give --user with a user who has +cluster|backup +sync +acl|list", text)
 	case strings.Contains(strings.ToLower(text), "unknown subcommand"):
