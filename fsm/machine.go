@@ -97,6 +97,8 @@ type status struct {
 	begun   atomic.Uint64 // see VisibleIndex
 	safe    atomic.Uint64
 	changes atomic.Uint64
+	edits   atomic.Uint64
+	flushes atomic.Uint64 // see Flushes
 	keys    atomic.Int64
 	expires atomic.Int64
 	mean    atomic.Int64 // DatabaseSize.MeanExpiry of database 0

@@ -334,6 +334,9 @@ func (r *runner) runFlush(c *command.Ctx, s *command.Spec) {
 	if !r.m.cross.replaying {
 		r.m.flushStages(s.Flags.Has(command.AllDatabases), c.Database)
 	}
+	if s.Flags.Has(command.AllDatabases) {
+		r.m.status.flushes.Add(1)
+	}
 	r.m.noteFlush()
 	r.m.cross.alarms.Load().ringAll()
 }

@@ -279,6 +279,12 @@ func (f *Frozen) Changes() uint64 { return f.state.rev }
 // Changes counts the changes of keys since the group began.
 func (m *Machine) Changes() uint64 { return m.status.changes.Load() }
 
+// Edits returns keyspace.Keyspace.Edits as of the last entry.
+func (m *Machine) Edits() uint64 { return m.status.edits.Load() }
+
+// Flushes counts how often this machine has run FLUSHALL. It is no part of the replicated state.
+func (m *Machine) Flushes() uint64 { return m.status.flushes.Load() }
+
 // Keys returns the number of keys.
 func (f *Frozen) Keys() int { return f.keys.Len() }
 

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -165,6 +166,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	select {
 	case s := <-signals.started():
 		log.Info("stopping", "signal", s.String())
+		n.Signalled(s)
 	case <-n.Done():
 	}
 	notifySystemd(log, stateStopping)
@@ -176,7 +178,7 @@ func serve(cfg *config.Config, log *slog.Logger, level *slog.LevelVar) error {
 	signals.hurry(cancel)
 	n.Stop(ctx)
 	log.Info("stopped")
-	return err
+	return cmp.Or(err, n.StopErr())
 }
 
 // sayReady tells those who wait for the node that they will meet no LOADING.

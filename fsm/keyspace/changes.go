@@ -41,6 +41,7 @@ func (all *Keyspace) Follow(by []*Changes) { all.followers = by }
 // changed tells the followers that the record's key has changed, or is about to. The caller holds
 // the slot's lock until the change is complete.
 func (d *Dict) changed(r *record) {
+	d.all.edits++
 	if len(d.all.followers) > 0 && !d.db.staged && d.db.number != LoanDatabase {
 		d.tell(r.key())
 	}
@@ -149,6 +150,7 @@ const anySlot = -1
 
 // tellCleared sets Cleared on the followers of a slot, or on all of them for anySlot.
 func (all *Keyspace) tellCleared(slot int) {
+	all.edits++
 	for _, c := range all.followers {
 		if slot != anySlot && !c.slots[slot] {
 			continue

@@ -18,6 +18,7 @@ type Keyspace struct {
 	others   []others // by slot
 	dbs      []*DB    // those that have had keys, by number; database 0 is always there
 	rev      uint64
+	edits    uint64 // see Edits
 	expiring expiring
 	nodes    *btree.FreeListG[deadline]
 	undo     undoLog
@@ -102,6 +103,10 @@ func (all *Keyspace) Expires() (n int) {
 
 // Rev returns the last revision given to a key.
 func (all *Keyspace) Rev() uint64 { return all.rev }
+
+// Edits grows with every change. Unlike Rev it counts deletions and changes of consumer groups, and
+// also what was loaded or undone. So it differs between members.
+func (all *Keyspace) Edits() uint64 { return all.edits }
 
 // SetRev sets the revision counter, when a snapshot is loaded.
 func (all *Keyspace) SetRev(rev uint64) { all.rev = rev }

@@ -2,15 +2,14 @@ package load
 
 import (
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/backup"
 	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 )
@@ -117,25 +116,24 @@ func TestStartBesideRedisData(t *testing.T) {
 	}
 	t.Run("loads them once", func(t *testing.T) {
 		c, digest, start := newNode(t)
-		files := func() map[string]time.Time {
-			all := changeTimes(t, filepath.Join(c.Dir, "appendonlydir"))
-			maps.Copy(all, changeTimes(t, filepath.Join(c.Dir, "dump.rdb")))
+		files := func(ending string) (all []string) {
+			paths, _ := filepath.Glob(filepath.Join(c.Dir, "appendonlydir"+ending, "*"))
+			for _, path := range append(paths, filepath.Join(c.Dir, "dump.rdb"+ending)) {
+				text, err := os.ReadFile(path)
+				check(t, err)
+				all = append(all, string(text))
+			}
 			return all
 		}
-		before := files()
+		before := files("")
 		start("", "")
 		holds(t, c, digest)
 		start("", "")
 		holds(t, c, digest)
-		err := backup.Command().Run(t.Context(), []string{"backup", "--addr", c.Addr(0),
-			filepath.Join(t.TempDir(), "backup")})
-		if !strings.Contains(fmt.Sprint(err), "redis-cli --rdb") {
-			t.Errorf("a backup of a single server ends with %v", err)
-		}
 		check(t, c.Call(0, "FLUSHALL").Err)
 		check(t, c.Call(0, "SAVE").Err)
 		start("appendonly yes", "")
-		if n := c.Call(0, "DBSIZE").Value.Integer(); n != 0 || !maps.Equal(files(), before) {
+		if n := c.Call(0, "DBSIZE").Value.Integer(); n != 0 || !slices.Equal(files(".old"), before) {
 			t.Errorf("%d keys have returned, or Redis' files have changed", n)
 		}
 	})

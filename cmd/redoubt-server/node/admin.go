@@ -267,10 +267,8 @@ func (ad *admin) Shutdown(ctx context.Context, o server.ShutdownOptions) error {
 	if o.Abort {
 		return process.ReplyError("ERR No shutdown in progress.")
 	}
-	if o.Save {
-		if err := ad.saves.saveLast(ctx, !o.Force); err != nil && !o.Force {
-			return err
-		}
+	if err := ad.saves.beforeShutdown(ctx, o); err != nil {
+		return err
 	}
 	ad.End()
 	return nil

@@ -45,6 +45,7 @@ func (n *Node) takeAllSlots() error {
 	ctx, cancel := context.WithTimeout(n.Ctx, process.SettleTimeout)
 	defer cancel()
 	n.Until(ctx, func() bool { return !membership.LevelWillRise(n.topology.Map(), n.Newest) })
+	n.saves.dumpAtStart()
 	return n.Err()
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -34,14 +35,21 @@ var errNotRestored = process.ReplyError("ERR the snapshot would lack keys: this 
 	"apply its log, for which its group needs a master. Try again, or stop the node and copy its " +
 	"data directory")
 
+// errStaleDump is returned when SAVE or BGSAVE would let a stale file pass for a fresh one.
+var errStaleDump = process.ReplyError("ERR a node in cluster mode does not write dbfilename, so " +
+	"that file in dir is stale: move it away, and take backups with redoubt-cluster backup")
+
 // errNoLogSpace is returned when a save is given up because the group's log waits for space.
 var errNoLogSpace = errors.New("no space left on device")
 
 // saves takes the snapshots for SAVE, BGSAVE, BGREWRITEAOF and the save points of the
-// configuration.
+// configuration. On a single server a save, but no rewrite, then writes the dump too
+// (dump_file.go), and LASTSAVE, INFO and the points go by that file. If there are points,
+// FLUSHALL and a stop write it too (saves_dump.go).
 type saves struct {
 	*process.Process
 	shard *shard
+	dumps
 
 	mu      sync.Mutex // guards what follows
 	running saveKind
@@ -51,6 +59,7 @@ type saves struct {
 	ok      bool
 	gaveUp  bool // the last save ended with errNoLogSpace, and no snapshot has been taken since
 	index   uint64
+	noDump  bool // the last save of a single server has failed
 
 	begun          [rewrites + 1]int64 // by kind
 	failedRewrites int64               // since the last one that succeeded
@@ -98,9 +107,13 @@ func (s *saves) end(began time.Time, index uint64, err error) {
 	default:
 		s.failedRewrites++
 	}
+	counts := s.running == savesAll || s.dump() == nil
+	if s.running == savesAll {
+		s.noDump = err != nil && s.dump() != nil
+	}
 	s.running, s.next, s.took, s.ok = s.next, noSave, time.Since(began), err == nil
 	s.gaveUp = errors.Is(err, errNoLogSpace)
-	if err == nil {
+	if err == nil && counts {
 		s.last, s.index = time.Now(), index
 	}
 	if s.running != noSave {
@@ -113,7 +126,17 @@ func (s *saves) end(began time.Time, index uint64, err error) {
 func (s *saves) failed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.ok && s.took != 0
+	return !s.ok && s.took != 0 || s.noDump
+}
+
+// lastSince returns the time of the last save, or from if that is later.
+func (s *saves) lastSince(from time.Time) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.last.Before(from) {
+		return from
+	}
+	return s.last
 }
 
 // noteSnapshot counts a snapshot as the last save, also if the member took it on its own.
@@ -127,13 +150,27 @@ func (s *saves) noteSnapshot(at time.Time, index uint64) {
 
 // Save implements SAVE: a snapshot of this node's group, on disk when it returns.
 func (s *saves) Save(ctx context.Context) error {
-	if !s.awaitRestored(ctx) {
-		return errNotRestored
+	if err := s.maySave(ctx); err != nil {
+		return err
 	}
 	if s.begin(savesAll) != noSave {
 		return errSaving
 	}
 	return s.save(savesAll)
+}
+
+// maySave returns why a client cannot have a save. A backup job would copy dbfilename next, so in
+// cluster mode no such file must be there.
+func (s *saves) maySave(ctx context.Context) error {
+	cfg := s.Config.Load()
+	if name := dumpName(s.Deps, cfg); name != "" && !cfg.Standalone.Alone &&
+		exists(filepath.Join(s.Deps.RedisDir, name)) {
+		return errStaleDump
+	}
+	if !s.awaitRestored(ctx) {
+		return errNotRestored
+	}
+	return nil
 }
 
 // awaitRestored waits up to a node time-out for a restarted member to apply its log, and reports
@@ -149,10 +186,14 @@ func (s *saves) awaitRestored(ctx context.Context) bool {
 	if !g.Leading() && g.Held() == 0 && g.Leader() != "" {
 		_ = g.CatchUp(ctx) // WAIT counts entries that are not applied yet; without a master, go on
 	}
-	return s.Until(ctx, func() bool { return g.Leading() || g.Held() != 0 || g.Replica().Restored() })
+	return s.Until(ctx, func() bool { return isRestored(g) })
 }
 
-// saveLast implements SHUTDOWN SAVE. It may wait for a save that is running. It saves whatever the
+func isRestored(g *shardgroup.Group) bool {
+	return g.Leading() || g.Held() != 0 || g.Replica().Restored()
+}
+
+// saveLast is the save of SHUTDOWN. It may wait for a save that is running. It saves whatever the
 // state has, so that a node whose group has no master can stop too.
 func (s *saves) saveLast(ctx context.Context, mayWait bool) error {
 	begin := func() bool { return s.begin(savesAll) == noSave }
@@ -164,8 +205,8 @@ func (s *saves) saveLast(ctx context.Context, mayWait bool) error {
 
 // BackgroundSave implements BGSAVE.
 func (s *saves) BackgroundSave(ctx context.Context, mayWait bool) error {
-	if !s.awaitRestored(ctx) {
-		return errNotRestored
+	if err := s.maySave(ctx); err != nil {
+		return err
 	}
 	for {
 		switch s.begin(savesAll) {
@@ -221,7 +262,7 @@ func (s *saves) WriteData(ctx context.Context, w io.Writer) error {
 func (s *saves) run(kind saveKind) {
 	s.Background(func() {
 		if err := s.save(kind); err != nil {
-			s.Log.Error("the background snapshot failed", "error", err)
+			s.Log.Error("the background save failed", "error", err)
 		}
 	})
 }
@@ -242,6 +283,14 @@ func (s *saves) save(kind saveKind) (err error) {
 		return fmt.Errorf("ERR the snapshot failed: %w", err)
 	}
 	index = g.Replica().SnapshotIndex()
+	if d := s.dump(); d != nil && kind == savesAll {
+		if !isRestored(g) {
+			return errNotRestored
+		}
+		if err := d.write(s.Ctx, g.Machine()); err != nil {
+			return fmt.Errorf("ERR %w", err)
+		}
+	}
 	return nil
 }
 
@@ -281,39 +330,57 @@ func (s *saves) status() info.Persistence {
 		Saving: s.running == savesAll, Rewriting: s.running == rewrites,
 		RewriteScheduled: s.next == rewrites, LastSave: s.last, LastSaveTook: s.took,
 		Saves: s.begun[savesAll], Rewrites: s.begun[rewrites], FailedRewrites: s.failedRewrites,
-		LastSaveFailed: s.gaveUp,
+		LastSaveFailed: s.gaveUp || s.noDump,
 	}
 	s.mu.Unlock()
 	if g := s.shard.Member(); g != nil {
-		p.ChangesSince = g.ChangesSinceSnapshot()
+		p.ChangesSince, _ = s.unsaved(g)
 		p.LastSaveFailed = p.LastSaveFailed || g.Replica().SnapshotFailed()
 		p.LogBytes = int64(g.Replica().LogBytes())
 	}
 	return p
 }
 
+// unsaved returns how many changes the last save lacks, and whether they call for one at once.
+func (s *saves) unsaved(g *shardgroup.Group) (changes uint64, urgent bool) {
+	switch d := s.dump(); {
+	case d == nil:
+		return g.ChangesSinceSnapshot(), false
+	case isRestored(g):
+		return d.lacks(g.Machine())
+	}
+	return 0, false
+}
+
 // saveRetry is how soon a snapshot that failed is tried again, as in Redis.
 const saveRetry = 5 * time.Second
 
 // pointsLoop takes a snapshot of this node's data group when a point of save is reached,
-// whatever its role is, as Redis does. Other snapshots, by the log's length, count too.
+// whatever its role is, as Redis does. Other snapshots, by the log's length, count too, unless
+// there is a dump.
 func (s *saves) pointsLoop() {
-	w := saveWatch{last: time.Now()}
+	began := time.Now()
+	w := saveWatch{last: began}
 	for process.Sleep(s.Ctx, replica.UntilAligned(time.Second)) {
 		g := s.shard.Member()
 		if g == nil || g.Replica().Snapshotting() {
 			continue
 		}
 		now := time.Now()
-		if w.observe(g, g.Replica().SnapshotIndex(), now) {
+		if s.dump() != nil {
+			w.last = s.lastSince(began)
+		} else if w.observe(g, g.Replica().SnapshotIndex(), now) {
 			s.noteSnapshot(now, g.Replica().SnapshotIndex())
 		}
 		if s.failed() && now.Sub(w.tried) < saveRetry {
 			continue
 		}
 		points := s.Config.Load().Storage.SavePoints
-		if len(points) > 0 && saveDue(points, now.Sub(w.last), g.ChangesSinceSnapshot()) &&
-			s.begin(savesAll) == noSave {
+		if len(points) == 0 {
+			continue
+		}
+		changes, urgent := s.unsaved(g)
+		if (urgent || saveDue(points, now.Sub(w.last), changes)) && s.begin(savesAll) == noSave {
 			w.tried = now
 			s.run(savesAll)
 		}
