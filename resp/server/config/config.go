@@ -21,6 +21,10 @@ type Config struct {
 
 	included map[int]string // value of each directive after its last line in an included file
 
+	startDir  string // the working directory at the start
+	afterFile string // the lines of standard input and the command line
+	readFile  func(name string) ([]byte, error)
+
 	includeDirs []string // the directory at which each relative include began
 	noticed     []Notice // about lines that the values do not tell of
 	overridden  []int    // directives changed between includes: see noteOverrides

@@ -61,6 +61,9 @@ func (l *loader) includePrefix(name string) (string, error) {
 		return "", nil
 	}
 	dir := cmp.Or(l.config.str("dir"), ".")
+	if l.base != "" && !filepath.IsAbs(dir) { // the node has changed to dir since its start
+		dir = l.base + "/" + dir
+	}
 	rewritten, err := filepath.Abs(dir)
 	if err != nil {
 		return "", err

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -29,8 +30,13 @@ func Parse(
 	if err != nil {
 		return nil, nil, err
 	}
-	l := &loader{config: Default(), readFile: readFile, databases: map[string]string{}}
-	if err := l.loadAll(line); err != nil {
+	l := newLoader(readFile)
+	l.config.startDir, _ = os.Getwd() // absoluteDir fails if it is needed and unknown
+	file, err := l.source(line)
+	if err == nil {
+		err = l.loadAll(file)
+	}
+	if err != nil {
 		return nil, nil, err
 	}
 	for _, check := range checks {
@@ -42,24 +48,56 @@ func Parse(
 	return l.config, l.config.Notices(), nil
 }
 
+// Reread returns the configuration that a start would read now, without its wrong lines.
+func (c *Config) Reread() (*Config, error) {
+	if c.File == "" {
+		return c.reload("")
+	}
+	file, err := c.readFile(c.File)
+	if err != nil {
+		return nil, err
+	}
+	return c.reload(string(file))
+}
+
+// reload is Reread with this content of the main file. It fails if an included file is unreadable.
+func (c *Config) reload(file string) (*Config, error) {
+	l := newLoader(c.readFile)
+	l.config.File, l.config.afterFile, l.base = c.File, c.afterFile, c.startDir
+	if err := l.loadAll(file); err != nil {
+		return nil, err
+	}
+	for _, fault := range l.faults {
+		if _, ok := errors.AsType[*OpenError](fault); ok {
+			return nil, fault
+		}
+	}
+	return l.config, nil
+}
+
 // loader fills a Config that is not shared yet.
 type loader struct {
-	config   *Config
-	readFile func(name string) ([]byte, error)
-	depth    int  // of include
-	circles  bool // the includes have been too deep
-	faults   Faults
+	config  *Config
+	base    string // where a relative dir begins; "": at the working directory
+	depth   int    // of include
+	circles bool   // the includes have been too deep
+	faults  Faults
 
 	databases map[string]string // the value of that directive, by each of its names
 }
 
-// loadAll returns an error only if it cannot go on. Others are in l.faults.
-func (l *loader) loadAll(line commandLine) error {
-	text, err := l.source(line)
-	if err != nil {
-		return err
-	}
-	l.load("", text)
+func newLoader(readFile func(name string) ([]byte, error)) *loader {
+	l := &loader{config: Default(), databases: map[string]string{}}
+	l.config.readFile = readFile
+	return l
+}
+
+// loadAll reads the main file's content and what follows it. Redis takes both for one text, in
+// which the line numbers of errors count. It returns an error only if it cannot go on. Others are
+// in l.faults.
+func (l *loader) loadAll(file string) error {
+	l.load("", file+l.config.afterFile)
+	l.config.noticeOverriddenSecrets()
 	if err := l.absoluteDir(); err != nil {
 		return err
 	}
@@ -85,37 +123,33 @@ func (c *Config) checkReplicaOf() error {
 	return errReplicaOf
 }
 
-// source joins what Redis reads as one text: the file, standard input, the options. Line numbers of
-// errors count in it.
-func (l *loader) source(line commandLine) (string, error) {
-	var text strings.Builder
+// source returns the content of the main file, and notes standard input and the options.
+func (l *loader) source(line commandLine) (file string, err error) {
 	if line.file != "" {
 		path, err := filepath.Abs(line.file)
 		if err != nil {
 			return "", &OpenError{File: line.file, Err: err}
 		}
 		l.config.File = path
-		content, err := l.read(path)
-		if err != nil {
+		if file, err = l.read(path); err != nil {
 			return "", err
 		}
-		text.WriteString(content)
 	}
 	if line.stdin {
 		content, err := l.read(Stdin)
 		if err != nil {
 			return "", err
 		}
-		text.WriteString("\n" + content)
+		l.config.afterFile = "\n" + content
 	}
 	if line.options != "" {
-		text.WriteString("\n" + line.options)
+		l.config.afterFile += "\n" + line.options
 	}
-	return text.String(), nil
+	return file, nil
 }
 
 func (l *loader) read(name string) (string, error) {
-	content, err := l.readFile(name)
+	content, err := l.config.readFile(name)
 	if err != nil {
 		return "", &OpenError{File: name, Err: err}
 	}

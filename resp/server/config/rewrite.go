@@ -15,7 +15,8 @@ const (
 // Rewrite returns old, the content of the configuration file, changed so that loading it gives this
 // configuration: comments and the order of lines stay, lines of directives get the present values,
 // values that are neither in the file nor default are added at the end. A value that differs
-// from that of an included file gets a line after the last include.
+// from that of an included file gets a line after the last include. A secret that an included file
+// has gets none (rewrite_secrets.go).
 func (c *Config) Rewrite(old []byte) []byte {
 	r := rewriter{config: c, places: map[int][]int{}}
 	r.scan(string(old))
@@ -90,6 +91,10 @@ func (r *rewriter) place(line string) string {
 // directive writes the lines of directive i.
 func (r *rewriter) directive(i int) {
 	c, d, had := r.config, &r.config.reg.list[i], r.places[i]
+	if c.isIncludedSecret(i) {
+		r.write(had, nil)
+		return
+	}
 	lines := c.linesOf(i, len(had) > 0)
 	if c.belongsAfterIncludes(i) {
 		// Lines before the last include get the new value too, so that no old password stays in
