@@ -506,6 +506,28 @@ func TestKeptUsersHaveTheirOwnChecksum(t *testing.T) {
 	}
 }
 
+// The hash of the password outlasts a reset, leaves the checksum of the rest as it is, and is not
+// taken for that of another password when it is damaged.
+func TestPasswordHashHasItsOwnChecksum(t *testing.T) {
+	r := freshRecord("")
+	r.Password = withSum("salted")
+	b, err := r.successor("", nil).encode()
+	if err != nil {
+		t.Fatal(err)
+	}
+	read, err := decodeRecord(b)
+	if err != nil || read.Password != r.Password {
+		t.Fatalf("read %v, %v", read, err)
+	}
+	read.Password = PasswordHash{}
+	if sum, _ := read.sum(); sum != read.Sum {
+		t.Error("a build that does not know the hash would refuse the file")
+	}
+	if _, err := decodeRecord(bytes.Replace(b, []byte("salted"), []byte("halted"), 1)); err == nil {
+		t.Error("a changed hash is accepted")
+	}
+}
+
 // A note stops the incarnation that wrote it, and no later one.
 func TestNotes(t *testing.T) {
 	for cause, text := range map[Cause]string{Diverged: "differs", Lost: "aside to rejoin"} {

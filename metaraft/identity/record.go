@@ -51,8 +51,9 @@ type Record struct {
 	EndedClusters []string `json:"left,omitempty"`
 	FormerIDs     []string `json:"was,omitempty"`
 
-	Kept KeptUsers `json:"kept,omitzero"`
-	Seal *Seal     `json:"seal,omitempty"`
+	Kept     KeptUsers    `json:"kept,omitzero"`
+	Password PasswordHash `json:"password,omitzero"`
+	Seal     *Seal        `json:"seal,omitempty"`
 
 	Sum uint32 `json:"sum"` // crc32c of the other fields: see sum
 
@@ -111,6 +112,7 @@ func freshRecord(id slotmap.NodeID) *Record {
 // learn that r has left. It keeps users, which are those of r's map, or else those that r has kept.
 func (r *Record) successor(id slotmap.NodeID, users []*slotmap.User) *Record {
 	next := freshRecord(id)
+	next.Password = r.Password
 	if next.Kept = r.Kept; len(users) > 0 {
 		next.Kept = keep(users)
 	}
@@ -176,13 +178,13 @@ func (r *Record) Level() slotmap.Level {
 	return max(m.Level, slotmap.LevelFirst)
 }
 
-// sum is the record's checksum. It leaves out Kept, and at the first level Announced.
+// sum is the record's checksum. It leaves out Kept and Password, and at the first level Announced.
 func (r *Record) sum() (uint32, error) {
 	c := *r
 	if c.Version == recordVersion {
 		c.Announced = nil
 	}
-	c.Sum, c.Kept = 0, KeptUsers{}
+	c.Sum, c.Kept, c.Password = 0, KeptUsers{}, PasswordHash{}
 	plain, err := json.Marshal(&c)
 	return crc32.Checksum(plain, crc32.MakeTable(crc32.Castagnoli)), err
 }
@@ -219,7 +221,8 @@ func decodeRecord(b []byte) (*Record, error) {
 	if err != nil {
 		return nil, err
 	}
-	if sum != r.Sum || slices.Contains(r.Kept.Users, nil) || keep(r.Kept.Users).Sum != r.Kept.Sum {
+	if sum != r.Sum || slices.Contains(r.Kept.Users, nil) || keep(r.Kept.Users).Sum != r.Kept.Sum ||
+		withSum(r.Password.Hash) != r.Password {
 		return nil, errors.New("its checksum does not match: it was edited or damaged")
 	}
 	return &r, nil
