@@ -65,7 +65,7 @@ func aclCommands() []front {
 		sub("log", -2, command.Admin, "6.0.0", "Shows what was refused",
 			"O(N) for N entries", aclLogCommand),
 		onAllNodes(sub("save", 2, command.Admin, "6.0.0", "Writes the users into the ACL file",
-			all, keepingMasterAuth(aclSave))),
+			all, keepingMasterAuth(writingUsers(aclSave)))),
 		onAllNodes(setUser),
 		sub("users", 2, command.Admin, "6.0.0", "Lists the names of all users", all, aclUsers),
 		sub("whoami", 2, 0, "6.0.0", "Tells which user this connection is", "O(1)", aclWhoAmI),
@@ -146,6 +146,8 @@ func aclSetUser(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 				err)}
 		case before != nil && before.Rules() == u.Rules():
 			return userChange{}
+		case isDefaultUser(u) && s.opensPlainPort(now.config, u):
+			return userChange{text: "ERR " + errPlainPort.Error()}
 		}
 		return userChange{set: []*acl.User{u}}
 	}))
@@ -189,7 +191,11 @@ func aclDelUser(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.Int(int64(deleted))
 }
 
-// aclLoad replaces the cluster's users with those in the ACL file.
+const errLoadOpens = "ERR the ACL file would let clients in without a password, who need one " +
+	"now, so it was not loaded. If that is meant, first send ACL SETUSER default on nopass"
+
+// aclLoad replaces the cluster's users with those in the ACL file. A file may be stale, or another
+// node's, so it cannot open the cluster; if it lacks the default user, that stays as it is.
 func aclLoad(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 	file := s.cfg.Load().Security.ACLFile
 	if file == "" {
@@ -206,12 +212,20 @@ func aclLoad(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 		w.Error("ERR " + problems)
 		return
 	}
-	if !slices.ContainsFunc(users, func(u *acl.User) bool {
-		return u.Name == slotmap.DefaultUser
-	}) {
-		users = append(users, acl.NewDefault(s.accounts.commands, s.cfg.Load().Security.RequirePass))
+	text := s.changeUsers(c, func(now *knownUsers) userChange {
+		present := now.named[slotmap.DefaultUser]
+		switch i := slices.IndexFunc(users, isDefaultUser); {
+		case i < 0:
+			return now.replacedBy(append(slices.Clip(users), present))
+		case users[i].Open() && !present.Open():
+			return userChange{text: errLoadOpens}
+		}
+		return now.replacedBy(users)
+	})
+	if text == "" {
+		s.noteFiles()
 	}
-	answerText(w, s.changeUsers(c, func(now *knownUsers) userChange { return now.replacedBy(users) }))
+	answerText(w, text)
 }
 
 // replacedBy returns the change after which there are these users and no others.
@@ -251,6 +265,7 @@ func aclSave(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 		w.Error(errSavingUsers)
 		return
 	}
+	s.noteFiles()
 	w.OK()
 }
 

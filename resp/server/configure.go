@@ -43,7 +43,7 @@ func configCommands() []front {
 			Name: "resetstat", Arity: 2, Flags: flagsServer, Since: "2.0.0",
 			Summary: "Sets the counters of INFO to zero", Complexity: "O(1)",
 		}}),
-		onAllNodes(front{run: keepingMasterAuth(configRewrite), spec: &command.Spec{
+		onAllNodes(front{run: keepingMasterAuth(writingUsers(configRewrite)), spec: &command.Spec{
 			Name: "rewrite", Arity: 2, Flags: flagsServer, Since: "2.8.0",
 			Summary:    "Writes the present directives into the config file",
 			Complexity: "O(1)",
@@ -101,6 +101,9 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 		}
 		if err := checkRescue(next); err != nil {
 			return &config.SetError{Name: "requirepass", Reason: err}
+		}
+		if err := s.checkPlainPort(next, pairs); err != nil {
+			return err
 		}
 		// Setting a TLS directive reloads the TLS files even if its value is unchanged: that is how a
 		// certificate is renewed.
@@ -231,16 +234,24 @@ func (s *Server) rewriteConfig() string {
 	if cfg.File == "" {
 		return errNoConfigFile
 	}
-	old, err := s.admin.ReadConfigFile()
-	if err == nil {
-		// A "user default" line overrides requirepass, which may have changed, so update it too.
-		u := s.users().named[slotmap.DefaultUser]
-		err = s.admin.WriteConfigFile(cfg.Rewrite(config.RewriteUser(old, u.Name, u.Rules())))
-	}
-	if err != nil {
+	if err := s.writeConfig(cfg); err != nil {
 		s.log.Error("CONFIG REWRITE failed", "file", cfg.File, "error", err)
 		return fmt.Sprintf(errRewritingF, err)
 	}
 	s.log.Info("configuration file rewritten", "file", cfg.File)
+	s.noteFiles()
 	return ""
+}
+
+func (s *Server) writeConfig(cfg *config.Config) error {
+	old, err := s.admin.ReadConfigFile()
+	if err != nil {
+		return err
+	}
+	if cfg, err = cfg.ForRewrite(old); err != nil {
+		return err
+	}
+	// A "user default" line overrides requirepass, which may have changed, so update it too.
+	u := s.users().named[slotmap.DefaultUser]
+	return s.admin.WriteConfigFile(cfg.Rewrite(config.RewriteUser(old, u.Name, u.Rules())))
 }

@@ -53,7 +53,7 @@ const (
 	lastRepliesSeconds     = 60
 )
 
-// Deps are what a Server is made of. All but Dial, Time, CutOff and Proxy are required.
+// Deps are what a Server is made of. All but Passwords, Dial, Time, CutOff and Proxy are required.
 type Deps struct {
 	Config   *config.Live
 	Topology Topology
@@ -75,6 +75,7 @@ type Deps struct {
 	// KeptUsers returns the users of the last cluster with users that this node has left. They are
 	// there before the map of the lone node is shown.
 	KeptUsers func() []*slotmap.User
+	Passwords PasswordMemory // nil: no start takes the configuration's password for changed
 
 	Dial Dialer // connects to other servers, for MIGRATE; nil: over TCP
 
@@ -216,7 +217,7 @@ func New(d Deps) (*Server, error) {
 		return nil, fmt.Errorf("server: commands of the Sentinel port: %w", err)
 	}
 	s.accounts.commands, s.accounts.changing = acl.NewCommands(s.table), make(permits, 1)
-	s.accounts.kept = d.KeptUsers
+	s.accounts.kept, s.accounts.password.memory = d.KeptUsers, d.Passwords
 	if err := s.loadUsers(); err != nil {
 		return nil, fmt.Errorf("server: users: %w", err)
 	}
@@ -231,6 +232,9 @@ func New(d Deps) (*Server, error) {
 	s.events.Tell(s)
 	s.updateWanted()
 	s.startRemote()
+	if s.accounts.password.pending.Load() != nil {
+		s.wg.Go(func() { s.changePasswordSoon(s.remote.ctx) })
+	}
 	s.history.Hot.Configure(measure.HotOptions(s.cfg.Load().Process.HotKeys))
 	s.cfg.Subscribe(s.configChanged)
 	return s, nil

@@ -30,7 +30,8 @@ import (
 //   - The first such change puts the users of the node where it is made into the map. From then on
 //     these count on all nodes, on those that join later too, whatever stands in configurations. A
 //     node that joins brings its users along only if the cluster has none; ACL LOAD brings in what
-//     was changed in a file, and CONFIG SET requirepass the password of the default user.
+//     was changed in a file, and CONFIG SET requirepass the password of the default user. So
+//     does a start with a changed password (password.go).
 //   - A node that leaves the cluster keeps its users, in place of those of the configuration and
 //     across restarts, until its map has users again (Deps.KeptUsers).
 //   - After a join, or another node's first change, a name may stand for somebody else. A client
@@ -56,6 +57,7 @@ type accounts struct {
 	beganSingle     bool        // with no other node, and no users of a former cluster
 	log             acl.Log
 	kept            func() []*slotmap.User // Deps.KeptUsers
+	password        filePassword
 
 	proposed atomic.Pointer[[]*slotmap.User] // by this node, as the cluster's first users
 }
@@ -73,6 +75,7 @@ type userList struct {
 	all         []*acl.User     // sorted by name
 	named       map[string]*acl.User
 	defaultUser *acl.User // the user of new connections, and of AUTH default
+	ownDefault  *acl.User // the default user of this node's configuration, whether or not it counts
 	kept        bool      // they are those of the node's former cluster
 }
 
@@ -144,23 +147,42 @@ func (s *Server) renewUsers() *knownUsers {
 	case before != nil && before.config.Security == cfg.Security && !s.accounts.samePassword &&
 		before.m.ClusterID == m.ClusterID && slices.Equal(before.stored, m.Users()):
 		k.userList = before.userList
-	case len(m.Users()) > 0:
-		k.userList = s.storedUsers(before, m)
-	case len(s.accounts.kept()) > 0:
-		k.userList = newUserList(s.keptUsers(cfg), m.ClusterID)
-		k.kept = true
 	default:
-		k.userList = newUserList(s.ownUsers(cfg), m.ClusterID)
-	}
-	if cfg.Security.Rescue {
-		list := *k.userList
-		list.defaultUser = acl.NewDefault(s.accounts.commands, cfg.Security.RequirePass)
-		k.userList = &list
+		k.userList = s.listUsers(before, m, cfg)
 	}
 	s.accounts.samePassword = false
 	s.accounts.known.Store(k)
 	return k
 }
+
+// rebuildUsers calls change, which alters what else the users are made from, and makes them anew.
+func (s *Server) rebuildUsers(change func()) {
+	s.accounts.renewing.Lock()
+	defer s.accounts.renewing.Unlock()
+	change()
+	m, cfg := s.topology.Map(), s.cfg.Load()
+	s.accounts.known.Store(&knownUsers{m, cfg, s.listUsers(s.accounts.known.Load(), m, cfg)})
+}
+
+// listUsers makes the users for a map and a configuration. The caller holds renewing.
+func (s *Server) listUsers(before *knownUsers, m *slotmap.Map, cfg *config.Config) *userList {
+	l := newUserList(s.ownUsers(cfg), m.ClusterID)
+	own := l.defaultUser
+	switch {
+	case len(m.Users()) > 0:
+		l = s.storedUsers(before, m)
+	case len(s.accounts.kept()) > 0:
+		l = newUserList(s.keptUsers(cfg), m.ClusterID)
+		l.kept = true
+	}
+	l.ownDefault, l.defaultUser = own, s.accounts.password.afterPending(l.defaultUser, own)
+	if cfg.Security.Rescue {
+		l.defaultUser = acl.NewDefault(s.accounts.commands, cfg.Security.RequirePass)
+	}
+	return l
+}
+
+func isDefaultUser(u *acl.User) bool { return u.Name == slotmap.DefaultUser }
 
 func newUserList(all []*acl.User, cluster string) *userList {
 	l := &userList{all: all, named: make(map[string]*acl.User, len(all))}
@@ -229,7 +251,7 @@ func (s *Server) keptUsers(cfg *config.Config) (all []*acl.User) {
 // and after CONFIG SET requirepass, requirepass is its password.
 func (s *Server) ownUsers(cfg *config.Config) []*acl.User {
 	all := slices.Clone(s.accounts.configured)
-	i := slices.IndexFunc(all, func(u *acl.User) bool { return u.Name == slotmap.DefaultUser })
+	i := slices.IndexFunc(all, isDefaultUser)
 	switch password := cfg.Security.RequirePass; {
 	case i < 0:
 		all = append(all, acl.NewDefault(s.accounts.commands, password))
@@ -254,6 +276,12 @@ func (s *Server) loadUsers() (err error) {
 		return errors.New(problems)
 	}
 	s.accounts.configured = users
+	if err := s.comparePassword(); err != nil {
+		return err
+	}
+	if s.plainPortIsShut() {
+		return errPlainPort
+	}
 	s.warnOfUsers()
 	return s.checkMasterAuth(cfg)
 }
@@ -314,15 +342,13 @@ func (s *Server) warnOfUsers() {
 // mode, which admits only clients of this machine, and then they can neither see masterauth nor
 // join by it. Others warn.
 func (s *Server) checkMasterAuth(cfg *config.Config) error {
-	open := newUserList(s.ownUsers(cfg), "").defaultUser.Open()
-	if !open || cfg.Security.MasterAuth == "" || cfg.NeedsCertificates() {
+	known := s.users()
+	if !known.ownDefault.Open() || cfg.Security.MasterAuth == "" || cfg.NeedsCertificates() {
 		return nil
 	}
-	known := s.users()
 	isNew := len(known.m.Nodes()) < 2 && known.m.Assigned() == 0 && len(known.stored) == 0 &&
 		!known.kept
-	isDefault := func(u *acl.User) bool { return u.Name == slotmap.DefaultUser }
-	switch unmeant := !slices.ContainsFunc(s.accounts.configured, isDefault); {
+	switch unmeant := !slices.ContainsFunc(s.accounts.configured, isDefaultUser); {
 	case unmeant && cfg.Network.ProtectedMode:
 		s.accounts.hidesMasterAuth = true
 		s.accounts.beganSingle = len(known.m.Nodes()) < 2 && !known.kept
@@ -398,6 +424,9 @@ func (s *Server) changeUsers(
 		stays := func(c *Conn, u *acl.User) bool { return s.mayWait(c, u) && s.mayListen(c, u) }
 		s.withdrawAll(s.ctx, s.closeGone(stays))
 	}()
+	if s.finishPendingLocked(c.ctx) != nil {
+		return errPasswordPending
+	}
 	return s.commitUsers(c, decide)
 }
 
@@ -528,9 +557,10 @@ func (s *Server) changePassword(c *Conn, before, next *config.Config) error {
 
 // find returns the current version of a connection's user, nil if the user was deleted. In a
 // cluster that this node has joined since, or in the place of a configured user, a namesake is
-// somebody else, unless it accepts the password that the client has given.
+// somebody else, unless it accepts the password that the client has given. A client of a plain port
+// that is shut has no user (plain_port.go).
 func (k *knownUsers) find(c *Conn, u *acl.User) *acl.User {
-	if u == nil {
+	if u == nil || c.standalone && c.tls == nil && bypassesCertificates(k.config, k.defaultUser) {
 		return nil
 	}
 	if u.Name == slotmap.DefaultUser {

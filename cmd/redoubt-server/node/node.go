@@ -296,6 +296,7 @@ func (n *Node) startFrontend(
 		CutOff:    n.isCutOff,
 		Loading:   n.Loading,
 		KeptUsers: func() []*slotmap.User { return n.identity.Record().Kept.Users },
+		Passwords: n.identity,
 	})
 	if err != nil {
 		return fmt.Errorf("starting the frontend: %w", err)

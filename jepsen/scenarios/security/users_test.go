@@ -267,19 +267,18 @@ func TestLoginDoesNotPassToANamesake(t *testing.T) {
 	}
 }
 
-// An open cluster has users of its own, so a password in a configuration does not close it.
+// A cluster was opened by command, so the unchanged password of a configuration does not close it.
 func TestPasswordWithoutEffectIsLogged(t *testing.T) {
 	simtest.Simulate(t, 1, 1, func(t *testing.T, c *sim.Cluster) {
-		simtest.Do(t, c, 0, "ACL", "SETUSER", "app")
+		simtest.Do(t, c, 0, "ACL", "SETUSER", "default", "nopass")
 		c.Stop(0)
 		logs := &simtest.LogBuffer{}
 		c.Log = slog.New(slog.NewTextHandler(logs, nil))
-		c.Hosts[0].Args = append(c.Hosts[0].Args, "--requirepass", "secret")
 		simtest.Start(t, c, 0)
 		if !strings.Contains(string(logs.All()), "WITHOUT A PASSWORD") {
 			t.Error("the log has no warning")
 		}
-	})
+	}, "--requirepass", "secret")
 }
 
 // The cluster's users protect masterauth only while a node has them. It warns of that beforehand.

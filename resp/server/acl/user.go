@@ -84,6 +84,16 @@ func (u *User) WithPassword(password string) *User {
 	return c
 }
 
+// WithPasswordsOf returns the user with the passwords of other, and no others.
+func (u *User) WithPasswordsOf(other *User) *User {
+	c := u.clone()
+	c.setPasswords(other.nopass, other.Passwords()...)
+	return c
+}
+
+// Passwords returns the Hash of each password.
+func (u *User) Passwords() []string { return slices.Clone(u.passwords) }
+
 // DiffersFrom reports whether the user has other permissions than other, and also lacks one of the
 // passwords of other.
 func (u *User) DiffersFrom(other *User) bool {
@@ -260,6 +270,9 @@ func (u *User) Accepts(hashed string) bool {
 	}
 	return fits == 1
 }
+
+// On reports whether the user is enabled.
+func (u *User) On() bool { return u.on }
 
 // Open reports whether the user is enabled and needs no password.
 func (u *User) Open() bool { return u.on && u.nopass }
