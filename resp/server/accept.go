@@ -129,6 +129,9 @@ func (s *Server) admitClient(nc net.Conn, kind portKind) {
 	case s.ProtectsFrom(nc.RemoteAddr()):
 		s.turnAway(nc, errProtectedMode, kind.tls != nil)
 		return
+	case kind.standalone && kind.tls == nil && s.plainPortIsShut():
+		s.turnAway(nc, "DENIED "+errPlainPort.Error(), false)
+		return
 	case s.clientCount() >= cfg.Clients.Max:
 		s.turnAway(nc, errMaxClients, kind.tls != nil)
 		return

@@ -365,7 +365,7 @@ func TestPlainPortBesideCertificates(t *testing.T) {
 			}
 		}
 		must(t, as(t, c, 1, "old", "ACL SETUSER default nopass"))
-		for i, conn := range []*client.Conn{stranger} {
+		for i, conn := range []*client.Conn{stranger, dial()} {
 			if r := conn.Do("GET", "a"); r.Err == nil {
 				t.Errorf("stranger %d has read a key", i)
 			}
