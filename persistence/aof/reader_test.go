@@ -88,6 +88,8 @@ func TestRewrite(t *testing.T) {
 		"XADD s MAXLEN = 5 limit 9 1-1 LIMIT 2":  "XADD s MAXLEN = 5 1-1 LIMIT 2",
 		"XTRIM limit LIMIT 9 MINID = 5 ACKED":    "XTRIM limit MINID = 5 ACKED",
 		"XTRIM s MAXLEN = 5 LIMIT 0":             "XTRIM s MAXLEN = 5",
+		"SET k v IFEQ xx XX KEEPTTL nx":          "SET k v IFEQ xx KEEPTTL",
+		"SET k ifeq NX":                          "SET k ifeq NX",
 		"XCFGSET s IDMP-DURATION 1":              "",
 		"XIDMPRECORD s producer name 1799000-15": "",
 	} {

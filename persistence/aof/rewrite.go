@@ -18,6 +18,8 @@ func Rewrite(args [][]byte) [][]byte {
 	switch name := args[0]; {
 	case is(name, "XADD"), is(name, "XTRIM"):
 		return withClientOptions(args)
+	case is(name, "SET"):
+		return withOneCondition(args)
 	case is(name, "RESTORE-ASKING"):
 		args[0] = name[:len("RESTORE")]
 	case is(name, "XCFGSET"), is(name, "XIDMPRECORD"):
@@ -51,6 +53,22 @@ func withClientOptions(args [][]byte) [][]byte {
 			return nil
 		default:
 			return args
+		}
+	}
+	return args
+}
+
+// withOneCondition removes NX and XX behind a comparison of SET, where Redis 8 overlooks them.
+func withOneCondition(args [][]byte) [][]byte {
+	compares := false
+	for at := 3; at < len(args); at++ {
+		switch word := args[at]; {
+		case is(word, "IFEQ"), is(word, "IFNE"), is(word, "IFDEQ"), is(word, "IFDNE"):
+			compares = true
+			at++
+		case compares && (is(word, "NX") || is(word, "XX")):
+			args = slices.Delete(args, at, at+1)
+			at--
 		}
 	}
 	return args

@@ -38,7 +38,7 @@ Examples:
 		Flags: append(j.flags(), &cli.BoolFlag{Name: "salvage", Destination: &j.salvage,
 			Usage: "load data that are damaged, or may lack writes"},
 			&cli.BoolFlag{Name: "skip-unsupported", Destination: &j.skipUnsupported,
-				Usage: "leave out keys and commands of types that Redoubt lacks"}),
+				Usage: "leave out keys whose types or commands Redoubt lacks"}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			if !cmd.Args().Present() {
 				return errors.New("import needs Redis' files, or the directories of stopped nodes: " +

@@ -271,7 +271,6 @@ func (j *job) acceptLacking(name string, r *replay.Result) error {
 		return fmt.Errorf("%s has what Redoubt lacks (%s): --skip-unsupported loads the rest",
 			name, r.LackingText())
 	}
-	fmt.Printf("Note: %s: left out (%s). Keys that such commands write may be outdated\n",
-		name, r.LackingText())
+	fmt.Printf("Note: %s: left out (%s)\n", name, r.LackingText())
 	return nil
 }

@@ -173,8 +173,7 @@ func (t *ties) step(s step) error {
 		return nil
 	}
 	spec, at := t.keysOf(s.args)
-	if spec != nil && (spec.Flags.Has(command.Script) ||
-		spec.KeyPattern != nil && spec.KeyPattern(s.args) != 0) {
+	if spec != nil && (spec.Flags.Has(command.Script) || readsAnyKey(spec, s.args)) {
 		t.all = true
 	}
 	for i := 1; i < len(at); i++ {

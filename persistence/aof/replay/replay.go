@@ -10,10 +10,12 @@
 //   - The files are only read.
 //   - A command is never left out in silence. It has run, or has failed as it does in redis-server,
 //     or is listed in Result.Lacking.
+//   - A key is whole, or is left out (lacking.go).
 package replay
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"maps"
@@ -51,6 +53,9 @@ type Result struct {
 	Notes     []string          // for the operator: what was left out, as redis-server would
 	// Lacking counts the keys and commands that were left out because Redoubt does not have them.
 	Lacking map[string]int64
+	// LeftOut counts the keys that are missing for that reason, and LeftOutNames has the first few.
+	LeftOut      int64
+	LeftOutNames []string
 }
 
 // DamageError is returned when a file is cut short, or has bytes that make no sense.
@@ -83,7 +88,11 @@ func (r *Result) LackingText() string {
 	for _, what := range slices.Sorted(maps.Keys(r.Lacking)) {
 		kinds = append(kinds, fmt.Sprintf("%s: %d", what, r.Lacking[what]))
 	}
-	return strings.Join(kinds, ", ")
+	if r.LeftOut == 0 {
+		return strings.Join(kinds, ", ")
+	}
+	return fmt.Sprintf("%s; keys that depend on these: %d, such as %.100q",
+		strings.Join(kinds, ", "), r.LeftOut, r.LeftOutNames)
 }
 
 // replay is one call of Load or WriteRDB.
@@ -96,14 +105,15 @@ type replay struct {
 	opened []*os.File
 	engine *lua.Engine
 	table  *command.Table
-	now    int64 // ms since 1970
+	now    int64  // ms since 1970
+	mark   []byte // stands for a value that is unknown
 
 	failed       int64  // commands that have failed as they do in redis-server
 	firstFailure string // one of them
 }
 
 func newReplay(ctx context.Context, d *aof.Data, o Options) (r *replay, err error) {
-	r = &replay{Options: o, ctx: ctx, data: d, now: time.Now().UnixMilli()}
+	r = &replay{Options: o, ctx: ctx, data: d, now: time.Now().UnixMilli(), mark: []byte(rand.Text())}
 	r.engine = lua.NewEngine(nil, nil)
 	if r.table, err = command.NewTable(command.Specs(), lua.Specs(r.engine)); err != nil {
 		return nil, err

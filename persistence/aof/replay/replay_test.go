@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -11,12 +12,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/access"
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/fsm/keyspace"
-	"github.com/redoubtdb/redoubt/jepsen/proc"
 	"github.com/redoubtdb/redoubt/jepsen/redis"
 	"github.com/redoubtdb/redoubt/persistence/aof"
 	"github.com/redoubtdb/redoubt/persistence/rdb"
@@ -52,11 +51,17 @@ func describe(t *testing.T, keys *keyspace.Keyspace, result *Result) (lines []st
 			switch stream, _ := v.(*keyspace.Stream); {
 			case stream != nil:
 				all = append(all, fmt.Sprint(stream.Last(), stream.Added()), ask("XRANGE", key, "-", "+"),
-					ask("XINFO", "GROUPS", key), ask("XPENDING", key, "g", "-", "+", "1000"))
-			case key[0] == 'p':
-				all = append(all, ask("PFCOUNT", key))
+					ask("XINFO", "GROUPS", key))
+				for _, group := range []string{"g", "g1", "g2"} {
+					all = append(all, ask("XPENDING", key, group, "-", "+", "1000"))
+				}
+			case ask("GETRANGE", key, "0", "3") == "$4 HYLL ": // without its cached count
+				all = append(all, ask("GETRANGE", key, "16", "-1"))
 			default:
 				v.Elements(0, v.Count(), func(e keyspace.Element) bool {
+					if strings.HasPrefix(key, "distances") { // the last digit depends on the C library
+						e.Score = float64(float32(e.Score))
+					}
 					all = append(all, fmt.Sprintf("%q%q,%v,%v", e.A, e.B, e.Score, e.Expire))
 					return true
 				})
@@ -158,11 +163,7 @@ func TestLikeTheServer(t *testing.T) {
 						do("BGREWRITEAOF")
 					}
 				}
-				if !proc.Until(time.Minute, func() bool {
-					return strings.Contains(do("INFO", "persistence"), "aof_rewrite_in_progress:0")
-				}) || do("DEBUG", "LOADAOF") != "OK" || do("SAVE") != "OK" {
-					t.Fatal("the server does not load its file")
-				}
+				loadAndSave(t, do)
 				server.Stop()
 				compareFiles(t, dir)
 			})
@@ -170,15 +171,21 @@ func TestLikeTheServer(t *testing.T) {
 	}
 }
 
-func compareFiles(t *testing.T, dir string) {
+// loadBoth returns the lines of the append-only file in a server's dir, and of its RDB file.
+func loadBoth(t *testing.T, dir string) (got, want []string, result *Result) {
 	dump, manifest, err := aof.InDirectory(dir)
 	check(t, err)
 	data, err := aof.Open(manifest)
 	check(t, err)
-	got, result, err := load(t, data, Options{})
+	got, result, err = load(t, data, Options{})
 	check(t, err)
-	want, _, err := load(t, &aof.Data{Files: []string{dump}, IsDump: true}, Options{})
+	keys, inDump, err := Load(t.Context(), &aof.Data{Files: []string{dump}, IsDump: true}, Options{})
 	check(t, err)
+	return got, describe(t, keys, inDump), result
+}
+
+func compareFiles(t *testing.T, dir string) {
+	got, want, result := loadBoth(t, dir)
 	if len(result.Notes)+len(result.Lacking) > 0 || len(want) < 30 {
 		t.Errorf("%d keys; %q, %v", len(want), result.Notes, result.Lacking)
 	}
@@ -240,6 +247,7 @@ func TestFiles(t *testing.T) {
 		name  string
 		files []string
 		o     Options
+		base  bool   // the first file is named like a snapshot
 		keys  string // database, name and value of each
 		says  string // in the notes, the lacking things, or the error
 	}{
@@ -277,24 +285,76 @@ func TestFiles(t *testing.T) {
 		{name: "a snapshot that is cut short", files: []string{snapshot()[:25]}, says: "ends too early"},
 		{name: "a wrong type", files: []string{commands("SET a 1|LPUSH a 1")}, keys: "0a1",
 			says: "at byte 27: \"WRONGTYPE"},
-		{name: "what Redoubt lacks", keys: "0a1",
-			files: []string{commands("json.set j . 1|SET a 1|JSON.SET j . 2|SET a 2 NOVEL")},
-			says:  `commands "JSON.SET": 2, commands "SET" that get "ERR syntax error": 1`},
+		{name: "a base of no bytes", files: []string{"", setA}, says: "ends too early", base: true},
+		{name: "a damaged EXEC", files: []string{commands("MULTI|SET a 1|EXEX|SET b 1")},
+			says: `at byte 42: the command "EXEX" is unknown`},
+		{name: "a damaged length", files: []string{strings.Replace(setA, "$1", "$91", 1) + setA},
+			says: "at byte 0: damaged: a length reaches beyond the end"},
+		{name: "LF behind a snapshot", files: []string{snapshot() + strings.ReplaceAll(setA, "\r", "")},
+			says: "at byte 37: damaged: a line ends in LF"},
+		{name: "slots that have not arrived", keys: "0a1 0c1", says: "slots 0-4000",
+			files: []string{commands("CLUSTER SYNCSLOTS ESTABLISH NAME x SLOTSRANGE 15495 15495|" +
+				"CLUSTER SYNCSLOTS ESTABLISH SOURCE s SLOTSRANGE 0 4000 NAME y|MSET a 1 b 1 c 1|" +
+				"CLUSTER SYNCSLOTS FINISH STATE success NAME x")}},
+		{name: "what Redoubt lacks", keys: "0b1",
+			files: []string{commands("json.set j . 1|MSET a 1 b 1|JSON.SET j . 2|SET a 2 NOVEL")},
+			says: `commands "JSON.SET": 2, commands "SET" that get "ERR syntax error": 1; ` +
+				`keys that depend on these: 2, such as ["a" "j"]`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			lines, result, err := load(t, write(t, c.files...), c.o)
+			data := write(t, c.files...)
+			if c.base {
+				check(t, os.Rename(data.Files[0], data.Files[0]+".base.rdb"))
+				data.Files[0] += ".base.rdb"
+			}
+			lines, result, err := load(t, data, c.o)
 			says := ""
 			if err == nil {
 				says = strings.Join(result.Notes, "\n") + result.LackingText()
 			} else if says = err.Error(); !errors.As(err, new(*DamageError)) {
 				t.Fatal(err)
 			}
-			keys := regexp.MustCompile(`(\d) (\w+) 0 \["(\w+)"\S*]`).
-				ReplaceAllString(strings.Join(lines, " "), "$1$2$3")
+			keys := inShort(lines)
 			if keys != c.keys || !strings.Contains(says, c.says) || c.says == "" && says != "" {
 				t.Errorf("keys %q, want %q; it says %q, want %q", keys, c.keys, says, c.says)
 			}
 		})
+	}
+}
+
+// inShort returns the database, the name and the first element of each key.
+func inShort(lines []string) string {
+	return regexp.MustCompile(`(\d) (\w+) 0 \["(\w+)"\S*]`).
+		ReplaceAllString(strings.Join(lines, " "), "$1$2$3")
+}
+
+// A file that is cut at any byte loads. One with any byte changed does not pass for such a file,
+// unless only its last command is lost: a longer length there is the beginning of another command.
+func TestCutOrDamagedAtEachByte(t *testing.T) {
+	last := commands("SET z 1")
+	head := "#TS:1\r\n" + commands("SET a 1|MULTI|SET b "+strings.Repeat("v", 100)+"|EXEC")
+	r, err := newReplay(t.Context(), write(t, ""), Options{})
+	check(t, err)
+	defer r.close()
+	hasLast := func(text string) (bool, error) {
+		r.files = []*io.SectionReader{io.NewSectionReader(strings.NewReader(text), 0, int64(len(text)))}
+		s := r.newState()
+		err := r.scan(s)
+		value, _, _ := s.dict(0, []byte("z")).Lookup([]byte("z"))
+		return value != nil, err
+	}
+	for at := range len(head + last) {
+		if has, err := hasLast((head + last)[:at]); has || err != nil {
+			t.Errorf("cut at byte %d: %v, %v", at, has, err)
+		}
+	}
+	for at := range len(head) {
+		for _, damage := range []string{"", "\x00", "\n", "\r", "9", "99", "x", "#", "*", "$"} {
+			text := head[:at] + damage + head[at+1:] + last
+			if has, err := hasLast(text); !has && err == nil {
+				t.Errorf("%q passes for a file that is cut short", text)
+			}
+		}
 	}
 }
 

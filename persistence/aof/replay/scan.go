@@ -59,8 +59,9 @@ type scanner struct {
 	file      int
 	database  uint32
 	libraries map[string]slotmap.Library
-	scripts   map[string][]byte // by their SHA-1
-	done, all int64             // bytes
+	scripts   map[string][]byte          // by their SHA-1
+	arriving  map[string][]slotmap.Range // by the name of their migration
+	done, all int64                      // bytes
 
 	// What commandFor keeps from key to key.
 	words   [][]byte
@@ -71,7 +72,7 @@ type scanner struct {
 // scan passes the files to a sink, and begins the Result anew.
 func (r *replay) scan(to sink) error {
 	r.Result = Result{}
-	s := &scanner{replay: r, to: to,
+	s := &scanner{replay: r, to: to, arriving: map[string][]slotmap.Range{},
 		libraries: map[string]slotmap.Library{}, scripts: map[string][]byte{}}
 	for _, file := range r.files {
 		s.all += file.Size()
@@ -95,7 +96,7 @@ func (r *replay) scan(to sink) error {
 	for _, name := range slices.Sorted(maps.Keys(s.libraries)) {
 		r.Libraries = append(r.Libraries, s.libraries[name])
 	}
-	return nil
+	return s.dropArriving()
 }
 
 func isDamage(err error) bool {
@@ -113,7 +114,7 @@ func (s *scanner) readFile(file *io.SectionReader) error {
 			return nil // the base of an append-only file, which the operator has made the dump
 		}
 		return err
-	case file.Size() == 0 || aof.BeginsWithCommand(file):
+	case file.Size() == 0 && !strings.HasSuffix(s.data.Files[s.file], ".rdb"), aof.BeginsWithCommand(file):
 		return s.readCommands(aof.NewReader(in, 0), file.Size())
 	}
 	snapshot := rdb.NewHeadReader(in)
@@ -125,10 +126,7 @@ func (s *scanner) readFile(file *io.SectionReader) error {
 
 // readSnapshot reads the keys of a file with r.
 func (s *scanner) readSnapshot(r *rdb.Reader, file io.ReaderAt) error {
-	r.Skip = func(l rdb.Lacking) error {
-		s.lacks("keys of type " + l.Type)
-		return nil
-	}
+	r.Skip = s.lackingKey
 	if rdb.IsCompressed(file) { // a large value cannot be read again from its place
 		return r.ReadRaw(s, math.MaxInt)
 	}
@@ -215,15 +213,7 @@ func (s *scanner) readCommands(r *aof.Reader, size int64) error {
 	multi := int64(-1) // the offset of an open MULTI
 	for {
 		at := place{s.file, r.Offset()}
-		args, err := r.Next()
-		if s.Names != nil {
-			if real := s.Names.Translate(args); real != nil {
-				args = real
-			}
-		}
-		if errors.Is(err, aof.ErrTruncated) {
-			err = cmp.Or(r.CheckCut(), err)
-		}
+		args, err := s.next(r)
 		switch {
 		case multi >= 0 && (err == io.EOF || errors.Is(err, aof.ErrTruncated)):
 			return s.cutShort(&aof.Error{Offset: multi, Err: errNoExec}, size)
@@ -231,7 +221,7 @@ func (s *scanner) readCommands(r *aof.Reader, size int64) error {
 			return s.cutShort(err.(*aof.Error), size)
 		case err == io.EOF:
 			return nil
-		case err != nil:
+		case err != nil, args == nil:
 		case command.EqualFold(args[0], "MULTI"):
 			if multi < 0 {
 				multi = at.offset
@@ -254,6 +244,26 @@ func (s *scanner) readCommands(r *aof.Reader, size int64) error {
 	}
 }
 
+// next returns the next command in the form in which Redoubt takes it; nil if it changes nothing.
+func (s *scanner) next(r *aof.Reader) ([][]byte, error) {
+	at := r.Offset()
+	args, err := r.Next()
+	if errors.Is(err, aof.ErrTruncated) {
+		return nil, cmp.Or(r.CheckCut(), err)
+	} else if err != nil {
+		return nil, err
+	}
+	if s.Names != nil {
+		if real := s.Names.Translate(args); real != nil {
+			args = real
+		}
+	}
+	if args = aof.Rewrite(args); args == nil {
+		return nil, nil
+	}
+	return args, s.checkKnown(at, args) // also in a transaction, whose EXEC may be what is damaged
+}
+
 // cutShort accepts the end that a crash leaves in the last file.
 func (s *scanner) cutShort(err *aof.Error, size int64) error {
 	if s.RefuseTruncated || s.file < len(s.data.Files)-1 {
@@ -266,9 +276,10 @@ func (s *scanner) cutShort(err *aof.Error, size int64) error {
 
 // command does what concerns no key, and passes on the rest.
 func (s *scanner) command(at place, args [][]byte) error {
-	switch args = aof.Rewrite(args); {
-	case args == nil:
-		return nil
+	if is, err := s.foreign(at, args); is {
+		return err
+	}
+	switch {
 	case command.EqualFold(args[0], "SELECT") && len(args) == 2:
 		database, ok := parseDatabase(args[1])
 		if s.database = database; !ok {
@@ -276,7 +287,13 @@ func (s *scanner) command(at place, args [][]byte) error {
 				Err: fmt.Errorf("%w: SELECT %.20q", aof.ErrCorrupt, args[1])}
 		}
 		return nil
-	case command.EqualFold(args[0], "FUNCTION") && s.changeLibraries(args):
+	case command.EqualFold(args[0], "FUNCTION"):
+		if !s.changeLibraries(args) {
+			s.lacks(`commands "FUNCTION"`)
+		}
+		return nil
+	case command.EqualFold(args[0], "CLUSTER") && len(args) > 2 && isAny(args[1], "SYNCSLOTS"):
+		s.syncSlots(args)
 		return nil
 	case command.EqualFold(args[0], "SCRIPT") && len(args) > 1: // LOAD or FLUSH
 		s.remember(args[len(args)-1])

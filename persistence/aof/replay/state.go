@@ -27,6 +27,8 @@ type state struct {
 	selected uint32            // by the command at hand, or by its script
 	top      command.Ctx
 	reply    resp.Writer
+	hasMarks bool   // a key has been marked: see lacking.go
+	unknown  []byte // the name of a command whose result a script has needed, and not got
 }
 
 func (r *replay) newState() *state {
@@ -67,12 +69,20 @@ func (s *state) dict(database uint32, key []byte) *keyspace.Dict {
 func (s *state) step(st step) error {
 	s.reply.Reset()
 	s.selected = st.database
+	if len(st.args) == 3 && bytes.Equal(st.args[2], s.mark) {
+		s.hasMarks = true
+	} else if s.hasMarks && !st.snapshot {
+		if spec, _ := s.table.Resolve(st.args); spec != nil && s.needsMarked(spec, st.args) {
+			s.markWritten(spec, st.args)
+			return nil
+		}
+	}
 	spec := s.run(&s.top, st.args, &s.reply)
 	problem, failed := bytes.CutPrefix(s.reply.Bytes(), []byte("-"))
 	if st.snapshot && string(problem) == "$-1\r\n" { // of SET with NX
 		problem, failed = []byte(resp.ErrBusyKey), true
 	}
-	if !failed {
+	if !failed && s.unknown == nil {
 		return nil
 	}
 	problem = bytes.TrimSpace(problem)
@@ -80,26 +90,24 @@ func (s *state) step(st step) error {
 	switch {
 	case st.snapshot:
 		return fmt.Errorf("%s: %w: key %.100q: %s", at, aof.ErrCorrupt, st.args[1], problem)
+	case s.unknown != nil:
+		return fmt.Errorf("%s: a script calls %.40q, and Redoubt lacks that or its key. %s",
+			at, s.unknown, keysUnknown)
 	case s.top.Aborted:
 		return fmt.Errorf("%s: a script has not come to its end: %.200q", at, problem)
 	case spec != nil && (spec.Flags.Has(command.Script) || isAboutKeys(problem)):
 		if s.failed++; s.failed == 1 {
 			s.firstFailure = fmt.Sprintf("%s: %.200q", at, problem)
 		}
+	case s.markWritten(spec, st.args):
+		s.lacks(fmt.Sprintf("commands %.40q that get %.80q", bytes.ToUpper(st.args[0]), problem))
 	default:
-		s.lacksCommand(st.args, problem)
+		return fmt.Errorf("%s: %.40q gets %.80q. %s", at, st.args[0], problem, keysUnknown)
 	}
 	return nil
 }
 
-// lacksCommand counts a command that has failed.
-func (s *state) lacksCommand(args [][]byte, problem []byte) {
-	what := fmt.Sprintf("commands %.40q", bytes.ToUpper(args[0]))
-	if s.table.Lookup(args[0]) != nil {
-		what += fmt.Sprintf(" that get %.80q", problem)
-	}
-	s.lacks(what)
-}
+const keysUnknown = "Which keys it has written is unknown: import an RDB file of this server"
 
 // isAboutKeys reports whether an error says that the keys are not as a command needs them.
 func isAboutKeys(problem []byte) bool {
@@ -110,11 +118,16 @@ func isAboutKeys(problem []byte) bool {
 
 // call runs a command for a script.
 func (s *state) call(args [][]byte, w *resp.Writer) {
-	c, from := s.top, w.Len()
 	if len(args) == 0 || command.EqualFold(args[0], "EVAL") {
 		w.Error(resp.ErrScriptNoCall)
+		return
+	}
+	c, from := s.top, w.Len()
+	if spec, _ := s.table.Resolve(args); spec != nil && s.mayMeetMark(spec, args) {
+		w.Error(resp.ErrScriptNoCall)
+		s.unknown = bytes.Clone(args[0])
 	} else if s.run(&c, args, w) == nil && s.table.Lookup(args[0]) == nil && w.Bytes()[from] == '-' {
-		s.lacksCommand(args, nil)
+		s.unknown = bytes.Clone(args[0])
 	}
 }
 
@@ -167,38 +180,31 @@ func (s *state) runOwn(args [][]byte) bool {
 	return ok
 }
 
-// flushedSlots reads the commands with which a node drops the keys of slots that it has given away:
-// TRIMSLOTS RANGES n first last ... of Redis, and CLUSTER FLUSHSLOT slot [mode] of Valkey.
-func flushedSlots(args [][]byte) (slots []slotmap.Range, ok bool) {
-	var bounds [][]byte
-	switch {
-	case len(args) < 3:
-	case command.EqualFold(args[0], "TRIMSLOTS") && command.EqualFold(args[1], "RANGES"):
-		bounds = args[3:]
-	case command.EqualFold(args[0], "CLUSTER") && command.EqualFold(args[1], "FLUSHSLOT"):
-		bounds = [][]byte{args[2], args[2]}
-	}
-	var a command.Args
-	for ; len(bounds) > 1; bounds = bounds[2:] {
-		first := a.IntIn(bounds[0], 0, slotmap.SlotCount-1)
-		last := a.IntIn(bounds[1], first, slotmap.SlotCount-1)
-		if a.Failed() {
-			return nil, false
+// databaseAt returns the position of the database that MOVE or COPY writes to, and its number; 0 if
+// the command names none.
+func databaseAt(args [][]byte) (at int, database uint32) {
+	moves, copies := command.EqualFold(args[0], "MOVE"), command.EqualFold(args[0], "COPY")
+	for i := len(args) - 1; i >= 2 && moves || i > 2 && copies; i-- {
+		if database, ok := parseDatabase(args[i]); ok {
+			return i, database
 		}
-		slots = append(slots, slotmap.Range{Start: uint16(first), End: uint16(last)})
 	}
-	return slots, len(slots) > 0
+	return 0, 0
+}
+
+// targetDatabase returns the database that a command writes to.
+func (s *state) targetDatabase(args [][]byte) uint32 {
+	if at, database := databaseAt(args); at != 0 {
+		return database
+	}
+	return s.selected
 }
 
 // withStoredDatabase returns MOVE or COPY with the number under which their target stands.
 func (s *state) withStoredDatabase(args [][]byte) [][]byte {
-	moves, copies := command.EqualFold(args[0], "MOVE"), command.EqualFold(args[0], "COPY")
-	for i := 2; i < len(args) && (moves || copies); i++ {
-		database, ok := parseDatabase(args[i])
-		if ok && (moves || i > 2) {
-			args = slices.Clone(args)
-			args[i] = strconv.AppendUint(nil, uint64(s.storedIn(database)), 10)
-		}
+	if at, database := databaseAt(args); at != 0 {
+		args = slices.Clone(args)
+		args[at] = strconv.AppendUint(nil, uint64(s.storedIn(database)), 10)
 	}
 	return args
 }
@@ -212,6 +218,7 @@ func (s *state) finish() *keyspace.Keyspace {
 		database uint32
 	}
 	var all []moved
+	s.removeMarked()
 	for database, stored := range s.swapped {
 		if db := s.keys.DB(stored); db != nil && stored != database {
 			db.Each(func(key []byte, v keyspace.Value, expire int64) bool {
