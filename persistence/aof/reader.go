@@ -185,7 +185,8 @@ func endsLine(b []byte) (bool, error) {
 
 // parseAnnotation returns the length of a line of text; 0 if it is incomplete.
 func parseAnnotation(b []byte) (n int, err error) {
-	n = slices.IndexFunc(b[:min(len(b), maxAnnotationBytes)], func(c byte) bool { return c < ' ' && c != '\t' })
+	isControl := func(c byte) bool { return c < ' ' && c != '\t' }
+	n = slices.IndexFunc(b[:min(len(b), maxAnnotationBytes)], isControl)
 	switch {
 	case n < 0 && len(b) >= maxAnnotationBytes:
 		return 0, errors.New("an annotation has no end")

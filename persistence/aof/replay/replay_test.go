@@ -290,7 +290,7 @@ func TestFiles(t *testing.T) {
 			says: `at byte 42: the command "EXEX" is unknown`},
 		{name: "a damaged length", files: []string{strings.Replace(setA, "$1", "$91", 1) + setA},
 			says: "at byte 0: damaged: a length reaches beyond the end"},
-		{name: "LF behind a snapshot", files: []string{snapshot() + strings.ReplaceAll(setA, "\r", "")},
+		{name: "LF at the end", files: []string{snapshot() + strings.ReplaceAll(setA, "\r", "")},
 			says: "at byte 37: damaged: a line ends in LF"},
 		{name: "slots that have not arrived", keys: "0a1 0c1", says: "slots 0-4000",
 			files: []string{commands("CLUSTER SYNCSLOTS ESTABLISH NAME x SLOTSRANGE 15495 15495|" +
@@ -328,8 +328,18 @@ func inShort(lines []string) string {
 		ReplaceAllString(strings.Join(lines, " "), "$1$2$3")
 }
 
-// A file that is cut at any byte loads. One with any byte changed does not pass for such a file,
-// unless only its last command is lost: a longer length there is the beginning of another command.
+// lastKey is a sink that keeps the key of the last command.
+type lastKey string
+
+func (*lastKey) large(largeValue) error { return nil }
+
+func (k *lastKey) step(s step) error {
+	*k = lastKey(s.args[min(1, len(s.args)-1)])
+	return nil
+}
+
+// A file that is cut at any byte loads. One that is damaged at any byte before its last command
+// does not pass for such a file.
 func TestCutOrDamagedAtEachByte(t *testing.T) {
 	last := commands("SET z 1")
 	head := "#TS:1\r\n" + commands("SET a 1|MULTI|SET b "+strings.Repeat("v", 100)+"|EXEC")
@@ -338,10 +348,9 @@ func TestCutOrDamagedAtEachByte(t *testing.T) {
 	defer r.close()
 	hasLast := func(text string) (bool, error) {
 		r.files = []*io.SectionReader{io.NewSectionReader(strings.NewReader(text), 0, int64(len(text)))}
-		s := r.newState()
-		err := r.scan(s)
-		value, _, _ := s.dict(0, []byte("z")).Lookup([]byte("z"))
-		return value != nil, err
+		var key lastKey
+		err := r.scan(&key)
+		return key == "z", err
 	}
 	for at := range len(head + last) {
 		if has, err := hasLast((head + last)[:at]); has || err != nil {

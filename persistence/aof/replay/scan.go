@@ -114,7 +114,8 @@ func (s *scanner) readFile(file *io.SectionReader) error {
 			return nil // the base of an append-only file, which the operator has made the dump
 		}
 		return err
-	case file.Size() == 0 && !strings.HasSuffix(s.data.Files[s.file], ".rdb"), aof.BeginsWithCommand(file):
+	case file.Size() == 0 && !strings.HasSuffix(s.data.Files[s.file], ".rdb"),
+		aof.BeginsWithCommand(file):
 		return s.readCommands(aof.NewReader(in, 0), file.Size())
 	}
 	snapshot := rdb.NewHeadReader(in)

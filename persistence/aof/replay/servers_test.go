@@ -19,6 +19,7 @@ import (
 const (
 	programs     = 12 // of each family
 	programSteps = 60
+	streamSteps  = 1200 // servers change most in these, and some options are rare
 )
 
 // countsOfGroups matches what Redis 7 gets wrong in a consumer group: how far it has read after a
@@ -42,7 +43,7 @@ func TestGeneratedRequests(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			server := start(t, "--dir", dir, "--appendonly", "yes", "--appendfsync", "no",
-				"--aof-use-rdb-preamble", "no", "--auto-aof-rewrite-percentage", "0", "--hz", "500",
+				"--aof-use-rdb-preamble", "no", "--auto-aof-rewrite-percentage", "0",
 				"--stream-node-max-entries", "4") // so that "~" trims short streams
 			sendPrograms(t, server.Addr)
 			do := dial(t, server.Addr)
@@ -65,12 +66,20 @@ func sendPrograms(t *testing.T, addr string) {
 	for i := range tier.Scaled(programs) * len(families) {
 		family, g := families[i%len(families)], gen.NewShort(tier.Seed(1)<<32+uint64(i))
 		var requests [][]string
-		for range programSteps {
+		steps := programSteps
+		if family.Name == "stream" {
+			steps = streamSteps
+		}
+		for range steps {
 			words := family.Next(g).Args
 			for at, word := range words {
 				words[at] = strings.ReplaceAll(word, gen.KeyTag, fmt.Sprint("{", i, "}"))
 			}
-			if !slices.Contains(words, "FLUSHALL") && !slices.Contains(words, "FLUSHDB") {
+			switch {
+			case slices.Contains(words, "FLUSHALL"), slices.Contains(words, "FLUSHDB"):
+			case strings.HasPrefix(words[0], "B"): // BLPOP and the like do not wait in a transaction
+				requests = append(requests, []string{"MULTI"}, words, []string{"EXEC"})
+			default:
 				requests = append(requests, words)
 			}
 		}
@@ -120,7 +129,8 @@ func TestSlotsThatHaveMoved(t *testing.T) {
 	from, to := start(dirs[0]), start(dirs[1])
 	await := func(node *redis.Node, want string, request ...string) {
 		t.Helper()
-		if !proc.Until(time.Minute, func() bool { return strings.Contains(node.Ask(request...), want) }) {
+		answers := func() bool { return strings.Contains(node.Ask(request...), want) }
+		if !proc.Until(time.Minute, answers) {
 			t.Fatalf("%s gets %s", request, node.Ask(request...))
 		}
 	}

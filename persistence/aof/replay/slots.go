@@ -9,9 +9,9 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// Redis 8.4 and Valkey 9 move slots as a whole, and log commands about that. The node that has given
-// slots away drops their keys with one command. A node of Valkey that takes slots logs their keys
-// between these two:
+// Redis 8.4 and Valkey 9 move slots as a whole, and log commands about that. The node that has
+// given slots away drops their keys with one command. A node of Valkey that takes slots logs their
+// keys between these two:
 //
 //	CLUSTER SYNCSLOTS ESTABLISH SOURCE node NAME job SLOTSRANGE first last ...
 //	CLUSTER SYNCSLOTS FINISH STATE success|failed NAME job
@@ -53,7 +53,8 @@ func (s *scanner) dropArriving() error {
 			return err
 		}
 		s.Notes = append(s.Notes, fmt.Sprintf("slots %s were still moving to this server: their keys "+
-			"are left out, as by Valkey, since their former master has them", slotmap.FormatRanges(slots)))
+			"are left out, as by Valkey, since their former master has them",
+			slotmap.FormatRanges(slots)))
 	}
 	return nil
 }
