@@ -22,14 +22,14 @@ const (
 	streamSteps  = 1200 // servers change most in these, and some options are rare
 )
 
-// countsOfGroups matches what Redis 7 gets wrong in a consumer group: how far it has read after a
-// trim, and the consumers whose pending entries are all deleted.
+// countsOfGroups matches where Redoubt follows Redis 8, and other servers differ: how far a group
+// has read after a trim, and the consumers whose pending entries are all deleted.
 var countsOfGroups = regexp.MustCompile(`(entries-read|lag|consumers) \S+`)
 
 // mayLack matches the logged commands whose keys are left out: BITOP DIFF of Redis 8, which Redoubt
-// lacks; MSETEX with two times, which Redis 8 logs in two units; and XSETID below a deleted entry,
-// which only Redis 7.0 takes.
-var mayLack = regexp.MustCompile(`"(BITOP|MSETEX)" .*syntax error|"XSETID" .*max_deleted_entry_id`)
+// lacks; MSETEX and HSETEX with a time given twice, which servers log in two units; and XSETID
+// below a deleted entry, which only Redis 7.0 takes.
+var mayLack = regexp.MustCompile(`"(BITOP|[MH]SETEX)" .*syntax|"XSETID" .*max_deleted_entry_id`)
 
 // Real servers log the requests of the differential tests. The replay has to take all that they
 // have logged, and give the keys that the server itself loads. The same goes for the commands that
@@ -48,10 +48,10 @@ func TestGeneratedRequests(t *testing.T) {
 			sendPrograms(t, server.Addr)
 			do := dial(t, server.Addr)
 			loadAndSave(t, do)
-			compareGenerated(t, dir, name[0] == '7')
+			compareGenerated(t, dir, name == "Redis 8")
 			do("BGREWRITEAOF")
 			loadAndSave(t, do)
-			compareGenerated(t, dir, name[0] == '7')
+			compareGenerated(t, dir, name == "Redis 8")
 		})
 	}
 }
@@ -94,10 +94,10 @@ func sendPrograms(t *testing.T, addr string) {
 }
 
 // compareGenerated demands that each key is as the server has it, or is counted as left out.
-func compareGenerated(t *testing.T, dir string, isRedis7 bool) {
+func compareGenerated(t *testing.T, dir string, isRedis8 bool) {
 	got, want, result := loadBoth(t, dir)
 	for _, lines := range [][]string{got, want} {
-		for i := 0; i < len(lines) && isRedis7; i++ {
+		for i := 0; i < len(lines) && !isRedis8; i++ {
 			lines[i] = countsOfGroups.ReplaceAllString(lines[i], "")
 		}
 		slices.Sort(lines)
