@@ -89,6 +89,7 @@ func (m *Machine) publish(index uint64) {
 	s.bytes.Store(m.keyBytes())
 	m.timeExcess()
 	s.changes.Store(m.keys.Rev())
+	s.edits.Store(m.keys.Edits())
 	s.keys.Store(int64(m.keys.Len()))
 	s.expires.Store(int64(m.keys.Expires()))
 	s.mean.Store(m.keys.DB(0).MeanExpiry())

@@ -62,6 +62,9 @@ func (o *Operator) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if v.Single {
+		return access.SingleError(v.From)
+	}
 	fillHost(ctx, v.Survey, v.From)
 	if o.use(v.Survey, v.From); isBlank(v.Survey) {
 		return fmt.Errorf("the node at %s %w", v.From, errNoCluster)

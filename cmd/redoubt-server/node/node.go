@@ -368,6 +368,7 @@ func (n *Node) shutdown() {
 	if n.proxy != nil {
 		n.proxy.Close()
 	}
+	n.saves.dumpAtStop()
 	n.agent.Close()
 	if n.Bus != nil {
 		n.Bus.Close()

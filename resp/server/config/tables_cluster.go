@@ -3,8 +3,11 @@ package config
 func storageDirectives() []directive {
 	const (
 		first = "has no effect but on Redis' files, which a new node loads"
-		save  = "sets points at which a snapshot is taken, besides those by the log's length " +
-			"(raft-snapshot-entries); no acknowledged write depends on them"
+		dump  = "is the RDB file that a single server loads at first and then writes; a node in " +
+			"cluster mode writes none"
+		save = "sets points at which a snapshot is taken, besides those by the log's length " +
+			"(raft-snapshot-entries), and a single server writes dbfilename; no acknowledged " +
+			"write depends on them"
 		fsync = "is the sync policy of the Raft log, from the next start on: when a node loses " +
 			"power, everysec may lose the acknowledged writes of the last second, and no " +
 			"may lose more"
@@ -14,7 +17,7 @@ func storageDirectives() []directive {
 	return []directive{
 		text("dir", ".").with(protected | immutable),
 		text("dbfilename", "dump.rdb").with(protected).
-			checked(checkFileName("dbfilename", "filename", true)).says(first).unless("dump.rdb"),
+			checked(checkFileName("dbfilename", "filename", true)).says(dump).unless("dump.rdb"),
 		special("save", "3600 1 300 100 60 10000", parseSave).with(appends).says(save).unless(""),
 		enum("appendfsync", "always", "everysec", "always", "no").says(fsync).unless("always"),
 		boolean("stop-writes-on-bgsave-error", "yes").says(saveError).unless("yes"),

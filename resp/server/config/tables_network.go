@@ -29,6 +29,7 @@ const (
 	noteTickets  = "has no effect: clients keep their sessions themselves, for a week at most"
 	noteForeign  = "has no effect: it sets what only other servers have"
 	noteBundled  = "has no effect: the module's commands and types do NOT exist here"
+	noteStop     = "is only about whether a single server writes dbfilename when it stops"
 	noteLater    = "is accepted but not supported yet: it has NO effect"
 )
 
@@ -118,9 +119,9 @@ func processDirectives() []directive {
 		boolean("dynamic-hz", "yes").says(noteOS).unless("yes"),
 		boolean("jemalloc-bg-thread", "yes").says(noteMemory).unless("yes"),
 		integer("shutdown-timeout", "10", 0, maxInt32),
-		enum("shutdown-on-sigint", "default", shutdown...).with(multi | combines).says(noteLater).
+		enum("shutdown-on-sigint", "default", shutdown...).with(multi | combines).says(noteStop).
 			unless("default"),
-		enum("shutdown-on-sigterm", "default", shutdown...).with(multi | combines).says(noteLater).
+		enum("shutdown-on-sigterm", "default", shutdown...).with(multi | combines).says(noteStop).
 			unless("default"),
 	}
 }
