@@ -10,8 +10,12 @@ import "cmp"
 // client is told the client address, unless it calls from one of the cluster-inside-networks of the
 // node that it asks (config.Cluster.IsInside).
 //
+// For the standalone and Sentinel ports a node may announce a host and ports of their own, which
+// clients outside are told instead (ForSentinels).
+//
 // Access is of LevelThird. A node leaves it out until the cluster has that level, and a map below
-// that level drops it. So no older node meets it in a map, a change or a list of addresses.
+// that level drops it. So no older node meets it in a map, a change or a list of addresses. The
+// same holds for ForSentinels and LevelFourth.
 
 // Access is what only clients need to know of a node. Empty and zero mean that there is none.
 type Access struct {
@@ -21,10 +25,33 @@ type Access struct {
 	Port    int    `json:"port,omitempty"`
 	TLSPort int    `json:"tls_port,omitempty"`
 
-	// These have the same numbers inside and outside.
+	// The ports at which the node listens.
 	StandalonePort    int `json:"standalone_port,omitempty"`
 	StandaloneTLSPort int `json:"standalone_tls_port,omitempty"`
 	SentinelPort      int `json:"sentinel_port,omitempty"`
+
+	ForSentinels ForSentinels `json:"for_sentinels,omitzero"`
+}
+
+// ForSentinels is how Sentinel ports shall describe a node. Empty and zero mean: as it is.
+type ForSentinels struct {
+	Host         string `json:"host,omitempty"`          // replica-announce-ip
+	Port         int    `json:"port,omitempty"`          // replica-announce-port
+	SentinelPort int    `json:"sentinel_port,omitempty"` // sentinel-announce-port
+	Unlisted     bool   `json:"unlisted,omitempty"`      // replica-announced no
+}
+
+// HasStandalonePort reports whether the node has one, with or without TLS.
+func (a *Access) HasStandalonePort() bool {
+	return a.StandalonePort != 0 || a.StandaloneTLSPort != 0
+}
+
+// AnnouncedFor returns the host and the ports that a client is told instead of the node's own.
+func (a *Access) AnnouncedFor(c Client) ForSentinels {
+	if c.Inside {
+		return ForSentinels{}
+	}
+	return a.ForSentinels
 }
 
 // Client is what decides which addresses a client is told.
@@ -59,21 +86,31 @@ func (n *Node) AddrFor(c Client, kind PortKind) (host string, port int) {
 		host, port = "", 0
 	}
 	host = cmp.Or(host, n.ClientHost())
-	switch {
-	case kind == ClusterPort:
+	if kind == ClusterPort {
 		return host, cmp.Or(port, n.ClientPortFor(c.TLS))
-	case kind == SentinelPort:
-		return host, a.SentinelPort
-	case c.TLS:
-		return host, a.StandaloneTLSPort
 	}
-	return host, a.StandalonePort
+	told := a.AnnouncedFor(c)
+	switch {
+	case kind == SentinelPort:
+		port, told.Port = a.SentinelPort, told.SentinelPort
+	case c.TLS:
+		port = a.StandaloneTLSPort
+	default:
+		port = a.StandalonePort
+	}
+	if port != 0 {
+		port = cmp.Or(told.Port, port)
+	}
+	return cmp.Or(told.Host, host), port
 }
 
-// AllowedAccess returns a if the cluster's level allows it in the map, else nothing.
+// AllowedAccess returns as much of a as the cluster's level allows in the map.
 func (m *Map) AllowedAccess(a Access) Access {
 	if !m.Allows(LevelThird) {
 		return Access{}
+	}
+	if !m.Allows(LevelFourth) {
+		a.ForSentinels = ForSentinels{}
 	}
 	return a
 }

@@ -13,6 +13,11 @@ var fullAccess = slotmap.Access{
 	StandalonePort: 3, StandaloneTLSPort: 4, SentinelPort: 5,
 }
 
+var announcing = slotmap.Access{
+	IPv4: "192.0.2.1", StandalonePort: 3, SentinelPort: 5,
+	ForSentinels: slotmap.ForSentinels{Host: "db.example", Port: 6, SentinelPort: 7},
+}
+
 func TestAddrFor(t *testing.T) {
 	type client = slotmap.Client
 	for _, c := range []struct {
@@ -25,6 +30,9 @@ func TestAddrFor(t *testing.T) {
 		{fullAccess, client{IPv6: true}, "2001:db8::1 [1 3 5]"},
 		{fullAccess, client{Inside: true}, "10.0.0.1 [7000 3 5]"},
 		{fullAccess, client{Inside: true, IPv6: true, TLS: true}, "10.0.0.1 [7100 4 5]"},
+		{announcing, client{}, "db.example [7000 6 7]"},
+		{announcing, client{TLS: true}, "db.example [7100 0 7]"},
+		{announcing, client{Inside: true}, "10.0.0.1 [7000 3 5]"},
 		{slotmap.Access{}, client{}, "10.0.0.1 [7000 0 0]"},
 		{slotmap.Access{IPv4: "192.0.2.1"}, client{IPv6: true}, "10.0.0.1 [7000 0 0]"},
 		{slotmap.Access{Port: 1, StandalonePort: 3}, client{TLS: true}, "10.0.0.1 [7100 0 0]"},
@@ -73,5 +81,24 @@ func TestAccessNeedsThirdLevel(t *testing.T) {
 	decoded, err := slotmap.Decode(apply(slotmap.SetAddress(node("a", 2))))
 	if err != nil || decoded.Node("a").Access != fullAccess {
 		t.Errorf("at the third level: %+v, %v", decoded, err)
+	}
+}
+
+// Release 0.3.0 cannot decode a map with ForSentinels or MovedAtStart.
+func TestAnnouncementsNeedFourthLevel(t *testing.T) {
+	n := slotmap.Node{ID: "a", Incarnation: "1", Host: "h", Access: announcing}
+	m := slotmap.NewMap("c", n, slotmap.Group{ID: "A"})
+	for _, level := range []slotmap.Level{slotmap.LevelThird, slotmap.LevelFourth} {
+		n.Moved, n.MovedAtStart = n.Moved+1, true
+		for _, c := range []slotmap.Change{slotmap.RaiseLevel(level, m.Version), slotmap.SetAddress(n)} {
+			var err error
+			if m, err = m.Apply(c); err != nil {
+				t.Fatal(err)
+			}
+		}
+		got, allowed := m.Node("a"), level == slotmap.LevelFourth
+		if (got.Access == announcing) != allowed || got.MovedAtStart != allowed {
+			t.Errorf("at level %d: %+v", level, got)
+		}
 	}
 }

@@ -291,6 +291,7 @@ func applySetAddress(d *draft, c Change) error {
 	to.AnnounceBusPort = from.AnnounceBusPort
 	to.PlainPort, to.TLSPort = from.PlainPort, from.TLSPort
 	to.Access, to.Zone, to.Moved = d.AllowedAccess(from.Access), from.Zone, from.Moved
+	to.MovedAtStart = from.MovedAtStart && d.Allows(LevelFourth)
 	return nil
 }
 

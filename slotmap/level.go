@@ -69,6 +69,7 @@ const (
 	//   - Batches across groups, in entries and snapshots (fsm/records.go), and their calls.
 	LevelThird Level = 3
 	// LevelFourth is that of release 0.4.0. What it adds is listed here, a line each.
+	//   - Access.ForSentinels, Node.MovedAtStart, and replicas in the answers of Sentinel ports.
 	LevelFourth Level = 4
 
 	// BaseLevel is known to every build that can run beside this one, so what it adds is written

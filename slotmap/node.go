@@ -44,6 +44,9 @@ type Node struct {
 
 	// Moved grows with each change of the node's addresses: the greater number is the newer record.
 	Moved uint64 `json:"moved,omitempty"`
+	// MovedAtStart says that the last such change came with a start of the node, so that no client
+	// was connected. It needs LevelFourth.
+	MovedAtStart bool `json:"moved_at_start,omitempty"`
 
 	Group   GroupID `json:"group,omitempty"`   // "" only between leaving its group and leaving the map
 	Failed  bool    `json:"failed,omitempty"`  // the metadata leader's verdict

@@ -66,7 +66,7 @@ const (
 // fitness returns that of a node, which may be nil.
 func (m *Map) fitness(n *Node) fitness {
 	switch {
-	case n == nil || n.Access.StandalonePort == 0 && n.Access.StandaloneTLSPort == 0,
+	case n == nil || !n.Access.HasStandalonePort(),
 		n.HasFault() || n.Leaving || m.Assigned() == 0:
 		return unfit
 	case m.Count(n.Group) == 0:

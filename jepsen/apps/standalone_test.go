@@ -29,9 +29,14 @@ var frameworks = []application{
 	{name: "bullmq", parts: 2, run: bullMQ.standalone, probe: hasNode},
 }
 
+var nodeRedisSentinel = application{
+	name: "node-redis", parts: 2, run: process("node", "node-redis-sentinel.js"), probe: hasNode,
+}
+
 var sentinelClients = []application{
 	{name: "go-redis", parts: 1, run: goRedisSentinel},
 	{name: "ioredis", parts: 1, run: process("node", "ioredis-sentinel.js"), probe: hasNode},
+	nodeRedisSentinel,
 	{name: "redis-py", parts: 1, run: process(python, "../python/redispy_sentinel.py"),
 		probe: hasPython},
 	{name: "sidekiq", parts: 2, run: sidekiq.sentinel, probe: hasSidekiq},
@@ -107,6 +112,29 @@ func TestSentinelClients(t *testing.T) {
 		makeMaster(t, c, node)
 		all.survive(t, c, node, way)
 	}
+}
+
+// TestFrozenSentinelMaster stops the process of the named node, whose connections stay open.
+// node-redis listens to the first Sentinel port of its list. If that is another node's, only an
+// event moves it; otherwise the time-out of that connection does.
+func TestFrozenSentinelMaster(t *testing.T) {
+	c := standalone(t, 1, 3)
+	node := named(t, c)
+	own, other, third := c.SentinelAddr(node), c.SentinelAddr((node+1)%3), c.SentinelAddr((node+2)%3)
+	app := []application{nodeRedisSentinel}
+	all := slices.Concat(startAll(t, app, []string{other, third, own}),
+		startAll(t, app, []string{own, other, third}))
+	defer all.report(t)
+	all.getOn(t)
+	if err := c.Pause(node); err != nil {
+		t.Fatal(err)
+	}
+	all.getOn(t)
+	if err := c.Signal(node, syscall.SIGCONT); err != nil {
+		t.Fatal(err)
+	}
+	restore(t, c)
+	all.getOn(t)
 }
 
 // standalone forms a cluster whose nodes have standalone and Sentinel ports.

@@ -64,6 +64,8 @@ type Addresses struct {
 	topology *Topology
 	proposed atomic.Pointer[config.Announce] // while CONFIG SET waits for the map to show it
 
+	wasShown atomic.Bool // the map has shown the address with which this process has started
+
 	told process.Rounds // by address: see TellDuePeers
 
 	// See stamps.go.
@@ -134,6 +136,7 @@ func access(a config.Announce, s config.Standalone) slotmap.Access {
 	return slotmap.Access{
 		IPv4: a.Client.IPv4, IPv6: a.Client.IPv6, Port: a.Client.Port, TLSPort: a.Client.TLSPort,
 		StandalonePort: s.Port, StandaloneTLSPort: s.TLSPort, SentinelPort: s.SentinelPort,
+		ForSentinels: slotmap.ForSentinels(a.ForSentinels),
 	}
 }
 
@@ -185,6 +188,7 @@ func (v *Addresses) present(known *slotmap.Node) *slotmap.Node {
 	if me.Host == "" {
 		me.Host = v.keptHost(known)
 	}
+	me.MovedAtStart = !v.wasShown.Load() && v.topology.Map().Allows(slotmap.LevelFourth)
 	if last := v.lastTold(known, v.identity.Record()); last.SameAddress(&me) {
 		me.Moved = last.Moved
 		return &me
@@ -311,6 +315,7 @@ func (v *Addresses) PublishAddress() {
 		v.checkHost()
 		v.expectPeers()
 		for changed := v.topology.Changed(); v.shown(); changed = v.topology.Changed() {
+			v.wasShown.Store(true)
 			if v.topology.MetaLeader() != "" { // otherwise they are asked for newer maps
 				v.forgetContacts()
 				v.told.Reset()

@@ -7,12 +7,13 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/redoubtdb/redoubt/fsm/command"
 	"github.com/redoubtdb/redoubt/resp"
 	"github.com/redoubtdb/redoubt/resp/server/pubsub"
 	"github.com/redoubtdb/redoubt/resp/server/sentinel"
-	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // The Sentinel port, where client libraries ask which node to use. Its connections are served like
@@ -23,11 +24,16 @@ import (
 // long script delays an answer.
 //
 // They need no password, since libraries by default send theirs only to the master. Opening the
-// port is the operator's consent that whoever reaches it learns the nodes' ids and addresses. AUTH
-// checks the cluster's users as anywhere, but grants no further command. Protected mode applies,
-// and so do the small limits of clients that have not authenticated.
+// port is the operator's consent that whoever reaches it learns the nodes' ids and addresses. Some
+// clients send the password of their former Sentinels, so AUTH answers OK to anything, checks
+// nothing and grants nothing. Protected mode applies, and so do the small limits of clients that
+// have not authenticated.
 //
-// They subscribe in a hub of their own, which carries nothing but +switch-master (watchMaster).
+// They subscribe in a hub of their own, which carries only Sentinel's events (sentinel_watch.go).
+//
+// A node whose map may be outdated closes a connection at its first command. An error or a null
+// would not do: Lettuce and Redisson go on to the next Sentinel only if their handshake fails, and
+// Predis only if the connection does.
 
 // Limits of a connection's subscriptions.
 const (
@@ -41,7 +47,7 @@ const (
 )
 
 // sentinelShares are the commands that work on the Sentinel port as on the others.
-const sentinelShares = "auth hello ping quit subscribe unsubscribe psubscribe punsubscribe " +
+const sentinelShares = "hello ping quit subscribe unsubscribe psubscribe punsubscribe " +
 	"client|id client|getname client|setname client|setinfo client|capa"
 
 // sentinelPort is what the Server has for that port.
@@ -49,13 +55,21 @@ type sentinelPort struct {
 	table    *command.Table           // has SENTINEL, which the other ports do not know
 	fronts   map[*command.Spec]*front // all that may run there
 	hub      *pubsub.Hub[*Conn]
-	cutOff   func() bool // see Deps
+	hangUp   front           // runs instead of a command while the map may be outdated
+	reports  []*command.Spec // are answered even then, and tell operators so
+	asked    sentinel.Names
 	watching sync.Once
+
+	cutOff    func() bool               // see Deps
+	trustedAt atomic.Pointer[time.Time] // when the map was last known to be current; nil: it is not
 }
 
 // init needs the Server's table of commands.
 func (p *sentinelPort) init(s *Server, cutOff func() bool) (err error) {
 	p.hub, p.cutOff, p.fronts = newHub(), cutOff, map[*command.Spec]*front{}
+	p.hangUp = front{quick: true, run: func(_ *Server, c *Conn, _ [][]byte, _ *resp.Writer) {
+		c.closing = true
+	}}
 	for name := range bytes.FieldsSeq([]byte(sentinelShares)) {
 		spec := s.table.Find(name)
 		p.fronts[spec] = s.fronts[spec]
@@ -72,12 +86,18 @@ func (p *sentinelPort) init(s *Server, cutOff func() bool) (err error) {
 	}
 	container := sentinel.Container()
 	for _, f := range append(family(container, subs...)[1:],
+		answers(s.table.Find([]byte("auth")), sentinel.Auth),
 		answers(s.table.Find([]byte("info")), sentinel.Info),
 		answers(s.table.Find([]byte("role")), sentinel.Role)) {
 		p.fronts[f.spec] = &f
 	}
-	p.table, err = command.NewTable([]*command.Spec{container})
-	return err
+	if p.table, err = command.NewTable([]*command.Spec{container}); err != nil {
+		return err
+	}
+	p.reports = []*command.Spec{
+		s.table.Find([]byte("info")), p.table.Find([]byte("sentinel|ckquorum")),
+	}
+	return nil
 }
 
 // ServeSentinel is Serve for the Sentinel port. It speaks TLS if the node's only standalone port
@@ -85,7 +105,7 @@ func (p *sentinelPort) init(s *Server, cutOff func() bool) (err error) {
 func (s *Server) ServeSentinel(ln net.Listener) error {
 	s.sentinel.watching.Do(func() {
 		if s.clients.enter(&s.wg) {
-			go s.watchMaster(s.topology.Map().SentinelMaster())
+			go s.watchForSentinels()
 		}
 	})
 	kind := portKind{sentinel: true}
@@ -110,6 +130,10 @@ func (q *call) passSentinel(c *Conn) (text string) {
 	if text != "" {
 		return text
 	}
+	if !slices.Contains(p.reports, q.spec) && !c.srv.trustsMap() {
+		q.front = &p.hangUp
+		return ""
+	}
 	return cmp.Or(passLength(c, q), passListening(c, q), passSubscriptions(c, q))
 }
 
@@ -133,48 +157,6 @@ func (c *Conn) sentinelView() *sentinel.View {
 	local, _, _ := net.SplitHostPort(c.box.nc.LocalAddr().String())
 	return &sentinel.View{
 		Map: s.topology.Map(), Self: s.topology.Self(), Config: cfg, LocalHost: local,
-		Client: c.caller.Client(&cfg.Cluster), CutOff: s.sentinel.cutOff != nil && s.sentinel.cutOff(),
-	}
-}
-
-// watchMaster publishes +switch-master whenever the map names another node than the last one, until
-// the Server closes.
-func (s *Server) watchMaster(last *slotmap.Node) {
-	defer s.wg.Done()
-	for {
-		newer := s.topology.Changed()
-		if now := s.topology.Map().SentinelMaster(); now != nil {
-			if last != nil && now.ID != last.ID {
-				s.log.Info("the Sentinel port names another node", "node", now.ID, "before", last.ID)
-				s.publishSwitch(last, now)
-			}
-			last = now
-		}
-		select {
-		case <-newer:
-		case <-s.ended:
-			return
-		}
-	}
-}
-
-// publishSwitch makes a message for each subscriber, since each is told the addresses that it can
-// reach.
-func (s *Server) publishSwitch(from, to *slotmap.Node) {
-	hub, channel := s.sentinel.hub, []byte(sentinel.SwitchChannel)
-	send := func(sub subscription, first ...string) {
-		for _, c := range hub.Listeners(sub.kind, []byte(sub.name)) {
-			v := c.sentinelView()
-			for _, name := range v.Config.Standalone.MasterNames {
-				text := []byte(v.Switch(name, from, to))
-				m := newMessage(func(w *resp.Writer) { writeMessage(w, channel, text, first...) })
-				m.to = &sub
-				c.push(m)
-			}
-		}
-	}
-	send(subscription{pubsub.Channel, sentinel.SwitchChannel}, "message")
-	for _, pattern := range hub.Matching(channel) {
-		send(subscription{pubsub.Pattern, pattern}, "pmessage", pattern)
+		Client: c.caller.Client(&cfg.Cluster), CutOff: !s.trustsMap(), Asked: &s.sentinel.asked,
 	}
 }

@@ -279,7 +279,7 @@ func hello(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 			text = fmt.Sprintf(errHelloOptionF, rest[0])
 		}
 	}
-	if text == "" && login != nil && !c.authenticate(login[0], login[1]) {
+	if text == "" && login != nil && !c.sentinel && !c.authenticate(login[0], login[1]) {
 		text = resp.ErrWrongPass
 	}
 	if text == "" && !c.authenticated() && !c.sentinel {

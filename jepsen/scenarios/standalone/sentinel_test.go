@@ -42,12 +42,16 @@ func hostAndPort(c *sim.Cluster, host int) string {
 	return c.IP(host) + " " + strconv.Itoa(sim.StandalonePort)
 }
 
-// namedBy returns the host that a Sentinel port names, -1 for none.
+// namedBy returns the host that a Sentinel port names; -1 for none, or if it hangs up.
 func namedBy(t *testing.T, c *sim.Cluster, sentinel int) int {
 	t.Helper()
 	p := connectSentinel(t, c, sentinel)
 	defer p.Close()
-	got := p.must("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "any")
+	reply := p.Do("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+	if client.Broken(reply) {
+		return -1
+	}
+	got := show(reply)
 	for host := range c.Hosts {
 		if got == "["+hostAndPort(c, host)+"]" {
 			return host
@@ -82,15 +86,15 @@ func listen(t *testing.T, c *sim.Cluster, host int) plain {
 func TestSentinelFollowsKilledMaster(t *testing.T) {
 	withSentinels(t, func(t *testing.T, c *sim.Cluster) {
 		byChannel, byPattern := listen(t, c, 1), connectSentinel(t, c, 2)
-		byPattern.must("PSUBSCRIBE", "*")
+		byPattern.must("PSUBSCRIBE", "*master")
 		simtest.KillUntilFailed(t, c, 0)
 		master := c.MasterSoon("key")
-		for _, name := range []string{"a", "b"} {
+		for _, name := range []string{"mymaster", "b"} {
 			want := switchMessage(c, name, 0, master)
 			if got := byChannel.next(); got != "[message "+want {
 				t.Errorf("got %s, want %s", got, want)
 			}
-			if got := byPattern.next(); got != "[pmessage * "+want {
+			if got := byPattern.next(); got != "[pmessage *master "+want {
 				t.Errorf("got %s, want %s", got, want)
 			}
 		}
@@ -101,7 +105,7 @@ func TestSentinelFollowsKilledMaster(t *testing.T) {
 		}
 		simtest.Start(t, c, 0)
 		awaitNamed(t, c, master, 0, 1, 2)
-	}, "--sentinel-master-names", "a", "b")
+	}, "--sentinel-master-names", "mymaster", "b")
 }
 
 // Clients drop their connections at +switch-master, so a living node stays named whoever is the
@@ -130,25 +134,71 @@ func TestSentinelLeavesStoppingNode(t *testing.T) {
 	}, "--cluster-node-timeout", "5000")
 }
 
-// A node that is cut off names nobody, so that clients ask the next Sentinel. Its subscribers hear
-// of the change when it is back.
+// hangsUp fails the test unless the port closes the connection at the command, without a reply.
+func (p plain) hangsUp(words ...string) {
+	p.t.Helper()
+	takesAtMost(p.t, time.Second, func() {
+		if r := p.Do(words...); !client.Broken(r) {
+			p.t.Errorf("%v: got %s, want a closed connection", words, show(r))
+		}
+	})
+}
+
+// A node that is cut off closes the connections of its Sentinel port, at any command that a client
+// may begin with, and those of its subscribers.
 func TestCutOffSentinel(t *testing.T) {
 	withSentinels(t, func(t *testing.T, c *sim.Cluster) {
 		listener := listen(t, c, 0)
 		simtest.IsolateUntilFailed(t, c, 0, 1)
 		awaitNamed(t, c, -1, 0)
+		listener.hangsUp("PING")
+		for _, line := range []string{
+			"HELLO 3", "PING", "AUTH secret", "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster",
+			"SENTINEL MASTERS", "SENTINEL REPLICAS mymaster", "SUBSCRIBE +switch-master",
+		} {
+			connectSentinel(t, c, 0).hangsUp(strings.Fields(line)...)
+		}
 		p := connectSentinel(t, c, 0)
 		p.refused("NOQUORUM", "SENTINEL", "CKQUORUM", "mymaster")
-		if got := p.must("SENTINEL", "MASTERS"); !strings.Contains(got, "flags s_down,master") {
-			t.Errorf("the masters: %s", got)
+		if got := p.must("INFO"); !strings.Contains(got, "status=sdown") {
+			t.Errorf("INFO: %s", got)
 		}
 		master := namedBy(t, c, 1)
 		c.Net.HealAll()
-		want := "[message " + switchMessage(c, "mymaster", 0, master)
-		if got := listener.next(); got != want {
-			t.Errorf("got %s, want %s", got, want)
-		}
 		awaitNamed(t, c, master, 0, 1, 2)
+	})
+}
+
+// A client that has moved on would leave a living node if the former one announced the switch after
+// a short cut.
+func TestSentinelAnnouncesNothingLate(t *testing.T) {
+	withSentinels(t, func(t *testing.T, c *sim.Cluster) {
+		listener := listen(t, c, 0)
+		simtest.IsolateUntilFailed(t, c, 0, 1)
+		listener.gets("[pong ]", "PING") // it does not count as cut off yet
+		c.Net.HealAll()
+		awaitNamed(t, c, namedBy(t, c, 1), 0, 1, 2)
+		time.Sleep(time.Second)
+		listener.hangsUp("PING")
+	}, "--cluster-node-timeout", "5000")
+}
+
+// The map with which a node starts may name a node that clients have left.
+func TestStartedSentinelWaitsForTheLeadersMap(t *testing.T) {
+	withSentinels(t, func(t *testing.T, c *sim.Cluster) {
+		simtest.KillUntilFailed(t, c, 0)
+		master := namedBy(t, c, 1)
+		c.Isolate(0)
+		simtest.Restart(t, c, 0)
+		connectSentinel(t, c, 0).hangsUp("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+		c.Net.HealAll()
+		simtest.Await(t, "an answer", func() bool {
+			named := namedBy(t, c, 0)
+			if named == 0 {
+				t.Fatal("the node names itself")
+			}
+			return named == master
+		})
 	})
 }
 
@@ -169,7 +219,6 @@ func TestSentinelPortOnlyTellsAddresses(t *testing.T) {
 		p := connectSentinel(t, c, 0)
 		p.gets("[sentinel [mymaster]]", "ROLE")
 		p.gets("OK", "CLIENT", "SETINFO", "LIB-NAME", "test")
-		p.gets("[]", "SENTINEL", "REPLICAS", "mymaster")
 		p.gets(string(c.ID(0)), "SENTINEL", "MYID")
 		if got := p.must("HELLO", "2"); !strings.Contains(got, "mode sentinel") {
 			t.Errorf("HELLO: %s", got)
@@ -178,7 +227,9 @@ func TestSentinelPortOnlyTellsAddresses(t *testing.T) {
 			strings.Contains(got, "config_file") {
 			t.Errorf("INFO: %s", got)
 		}
-		p.refused("WRONGPASS", "AUTH", "admin", "wrong")
+		p.gets("OK", "AUTH", "of-the-old-sentinels")
+		p.gets("OK", "AUTH", "nobody", "wrong")
+		p.must("HELLO", "2", "AUTH", "admin", "wrong")
 		p.gets("OK", "AUTH", "admin", "secret")
 		for _, line := range []string{
 			"GET a", "SET a b", "GET", "MULTI", "EXEC", "EVAL return 0", "PUBLISH +switch-master x",
@@ -198,6 +249,9 @@ func TestSentinelPortOnlyTellsAddresses(t *testing.T) {
 		p.refused("allows 32", "SUBSCRIBE", "more")
 		p.refused("only (P|S)SUBSCRIBE", "SENTINEL", "MASTERS")
 
+		if list, err := admin.Ask("CLIENT", "LIST"); strings.Count(list.String(), "user=admin") != 1 {
+			t.Errorf("AUTH on the Sentinel port has logged a client in: %v, %v", list, err)
+		}
 		if _, err := admin.Ask("SENTINEL", "MASTERS"); err == nil {
 			t.Error("the cluster port knows SENTINEL")
 		}

@@ -151,7 +151,7 @@ func (c *Config) cluster() Cluster {
 			Host: c.str("cluster-announce-ip"), Hostname: c.str("cluster-announce-hostname"),
 			Port: c.int("cluster-announce-port"), TLSPort: c.int("cluster-announce-tls-port"),
 			BusPort: c.int("cluster-announce-bus-port"), Zone: c.str("availability-zone"),
-			Client: c.clientAddress(),
+			Client: c.clientAddress(), ForSentinels: c.forSentinels(),
 		},
 		EndpointType:             c.str("cluster-preferred-endpoint-type"),
 		RequireFullCoverage:      c.bool("cluster-require-full-coverage"),

@@ -26,6 +26,20 @@ func (c *Config) clientAddress() ClientAddress {
 	}
 }
 
+// ForSentinels is how Sentinel ports shall describe the node; zero values mean: as it is.
+type ForSentinels struct {
+	Host               string
+	Port, SentinelPort int
+	Unlisted           bool
+}
+
+func (c *Config) forSentinels() ForSentinels {
+	return ForSentinels{
+		Host: c.str("replica-announce-ip"), Port: c.int("replica-announce-port"),
+		Unlisted: !c.bool("replica-announced"),
+	}
+}
+
 func checkIPv4(value string) error {
 	if ip, _ := netip.ParseAddr(value); value != "" && !ip.Is4() {
 		return refusal("Invalid IPv4 address")

@@ -178,6 +178,7 @@ type Announce struct {
 	Hostname               string
 	Zone                   string // availability-zone
 	Client                 ClientAddress
+	ForSentinels           ForSentinels
 }
 
 // Raft is the directives that Redis does not have.

@@ -1,8 +1,8 @@
 // Package sentinel answers the commands by which a node is a Redis Sentinel: SENTINEL, and that
-// port's HELLO, INFO and ROLE. All answers come from the map, which also says which node is named
-// as the master (slotmap/sentinel.go).
+// port's AUTH, HELLO, INFO and ROLE. All answers come from the map, which also says which node is
+// named as the master (slotmap/sentinel.go). events.go derives what is published from two maps.
 //
-// Not its job: connections (resp/server/sentinel.go). It keeps no state and changes nothing.
+// Not its job: connections (resp/server/sentinel.go). It changes nothing in the cluster.
 package sentinel
 
 import (
@@ -18,9 +18,6 @@ import (
 	"github.com/redoubtdb/redoubt/resp/server/config"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
-
-// SwitchChannel is where clients hear that another node is named.
-const SwitchChannel = "+switch-master"
 
 const (
 	errNoMaster = "ERR No such master: no living node with a standalone port serves slots"
@@ -38,9 +35,10 @@ type View struct {
 	// LocalHost is the address at which the client has reached this node. It is used for a lone
 	// node that does not know its own.
 	LocalHost string
-	// CutOff says that the map may be outdated. The named node then counts as down, so that the
-	// client asks the next Sentinel.
+	// CutOff says that the map may be outdated. Only INFO and CKQUORUM are answered then.
 	CutOff bool
+	// Asked are the names that clients have used at this node.
+	Asked *Names
 }
 
 // Command is a subcommand of SENTINEL.
@@ -55,18 +53,27 @@ func Container() *command.Spec {
 }
 
 // Commands returns the subcommands of SENTINEL but HELP. Those that take a master's name accept
-// any name.
+// any name. Redis' and Valkey's words for a subcommand get the same reply, as in Valkey.
 func Commands() []Command {
 	sub := func(name string, arity int, run func(*View, [][]byte, *resp.Writer)) Command {
 		return Command{&command.Spec{Name: name, Arity: arity}, run}
 	}
+	named := func(name string, run func(*View, [][]byte, *resp.Writer)) Command {
+		return sub(name, 3, func(v *View, args [][]byte, w *resp.Writer) {
+			v.Asked.note(string(args[2]))
+			run(v, args, w)
+		})
+	}
 	all := []Command{
-		sub("get-master-addr-by-name", 3, masterAddr), sub("master", 3, master),
-		sub("masters", 2, masters), sub("replicas", 3, replicas), sub("slaves", 3, replicas),
+		named("get-master-addr-by-name", masterAddr), named("get-primary-addr-by-name", masterAddr),
+		named("master", master), named("primary", master),
+		named("slaves", replicas), named("replicas", replicas),
+		sub("masters", 2, masters), sub("primaries", 2, masters),
 		sub("sentinels", 3, sentinels), sub("ckquorum", 3, checkQuorum), sub("myid", 2, myID),
 	}
 	for name := range strings.FieldsSeq("config debug failover flushconfig info-cache monitor " +
-		"is-master-down-by-addr pending-scripts remove reset set simulate-failure") {
+		"is-master-down-by-addr is-primary-down-by-addr pending-scripts remove reset set " +
+		"simulate-failure") {
 		all = append(all, sub(name, -2, func(_ *View, _ [][]byte, w *resp.Writer) {
 			w.Errorf(errRefusedF, strings.ToUpper(name))
 		}))
@@ -79,10 +86,13 @@ func Help() []string {
 	return []string{
 		"CKQUORUM <master-name>", " Check that this node hears the majority of the cluster.",
 		"GET-MASTER-ADDR-BY-NAME <master-name>", " Return the standalone port of a living node.",
+		"GET-PRIMARY-ADDR-BY-NAME <master-name>", " The same.",
 		"MASTER <master-name>", " Describe that node.",
 		"MASTERS", " Describe it once for each of sentinel-master-names.",
 		"MYID", " Return this node's id.",
-		"REPLICAS <master-name>", " Return an empty list: the named node serves all commands.",
+		"PRIMARY <master-name>", " The same as MASTER.",
+		"PRIMARIES", " The same as MASTERS.",
+		"REPLICAS <master-name>", " List the standalone ports of the other nodes.",
 		"SENTINELS <master-name>", " List the other nodes that have a Sentinel port.",
 	}
 }
@@ -95,28 +105,37 @@ func (v *View) addr(n *slotmap.Node, kind slotmap.PortKind) (host, port string) 
 	host, number := n.AddrFor(v.Client, kind)
 	_, otherNumber := n.AddrFor(other, kind)
 	if v.Config.Cluster.EndpointType == "hostname" {
-		host = cmp.Or(n.Hostname, host)
+		host = cmp.Or(n.Access.AnnouncedFor(v.Client).Host, n.Hostname, host)
 	}
 	return cmp.Or(host, v.LocalHost), strconv.Itoa(cmp.Or(number, otherNumber))
 }
 
-// others returns the other nodes that answer as Sentinels.
-func (v *View) others() []*slotmap.Node {
+// isOther reports whether a node is listed as another Sentinel.
+func (v *View) isOther(n *slotmap.Node) bool {
+	return n.ID != v.Self && !n.Leaving && n.Access.SentinelPort != 0
+}
+
+// isReplica reports whether a node is listed as a replica. Below LevelFourth none is, since the map
+// cannot tell which nodes are to be left out.
+func (v *View) isReplica(n *slotmap.Node) bool {
+	named := v.Map.SentinelMaster()
+	return named != nil && n.ID != named.ID && !n.Leaving && n.Access.HasStandalonePort() &&
+		!n.Access.ForSentinels.Unlisted && v.Map.Allows(slotmap.LevelFourth)
+}
+
+// nodes returns those that are listed.
+func (v *View) nodes(listed func(*slotmap.Node) bool) []*slotmap.Node {
 	return slices.DeleteFunc(slices.Clone(v.Map.Nodes()), func(n *slotmap.Node) bool {
-		return n.ID == v.Self || n.Leaving || n.Access.SentinelPort == 0
+		return !listed(n)
 	})
 }
 
-// Switch returns the message of SwitchChannel for one name.
-func (v *View) Switch(name string, from, to *slotmap.Node) string {
-	oldHost, oldPort := v.addr(from, slotmap.StandalonePort)
-	host, port := v.addr(to, slotmap.StandalonePort)
-	return strings.Join([]string{name, oldHost, oldPort, host, port}, " ")
-}
+// quorum is the majority of all Sentinels.
+func (v *View) quorum() int { return (len(v.nodes(v.isOther))+1)/2 + 1 }
 
 func masterAddr(v *View, _ [][]byte, w *resp.Writer) {
 	n := v.Map.SentinelMaster()
-	if n == nil || v.CutOff {
+	if n == nil {
 		w.NullArray()
 		return
 	}
@@ -148,39 +167,57 @@ func masters(v *View, _ [][]byte, w *resp.Writer) {
 }
 
 func (v *View) writeMaster(w *resp.Writer, name string) {
-	n, others := v.Map.SentinelMaster(), len(v.others())
+	n, others := v.Map.SentinelMaster(), len(v.nodes(v.isOther))
 	host, port := v.addr(n, slotmap.StandalonePort)
 	writePairs(w, "name", name, "ip", host, "port", port, "runid", string(n.ID),
-		"flags", flags("master", v.CutOff), "down-after-milliseconds", v.downAfter(),
+		"flags", "master", "down-after-milliseconds", v.downAfter(),
 		"role-reported", "master", "config-epoch", strconv.FormatUint(v.Map.Version, 10),
-		"num-slaves", "0", "num-other-sentinels", strconv.Itoa(others),
-		"quorum", strconv.Itoa((others+1)/2+1))
+		"num-slaves", strconv.Itoa(len(v.nodes(v.isReplica))),
+		"num-other-sentinels", strconv.Itoa(others), "quorum", strconv.Itoa(v.quorum()))
 }
 
 func (v *View) downAfter() string {
 	return strconv.FormatInt(v.Config.Cluster.NodeTimeout.Milliseconds(), 10)
 }
 
-// replicas lists none. Every standalone port says that it is a master, so clients that check a
-// replica's role would refuse it, and it would pass reads on to a master anyway. Most clients fall
-// back to the master if the list is empty.
-func replicas(_ *View, _ [][]byte, w *resp.Writer) { w.Array(0) }
-
-func sentinels(v *View, _ [][]byte, w *resp.Writer) {
-	others := v.others()
-	w.Array(len(others))
-	for _, n := range others {
-		host, port := v.addr(n, slotmap.SentinelPort)
-		writePairs(w, "name", string(n.ID), "ip", host, "port", port, "runid", string(n.ID),
-			"flags", flags("sentinel", n.Failed), "down-after-milliseconds", v.downAfter())
+// replicas lists the other standalone ports. Each says that it is a master, so clients that check a
+// replica's role refuse it: docs/one-address.md names them.
+func replicas(v *View, _ [][]byte, w *resp.Writer) {
+	all := v.nodes(v.isReplica)
+	w.Array(len(all))
+	for _, n := range all {
+		host, port := v.addr(n, slotmap.StandalonePort)
+		masterHost, masterPort := v.addr(v.Map.SentinelMaster(), slotmap.StandalonePort)
+		link := "ok"
+		if n.HasFault() {
+			link = "err"
+		}
+		writePairs(w, append(v.fields(n, "slave", net.JoinHostPort(host, port), host, port),
+			"role-reported", "slave", "master-link-status", link,
+			"master-host", masterHost, "master-port", masterPort, "slave-priority", "100")...)
 	}
 }
 
-func flags(role string, down bool) string {
-	if down {
-		return "s_down," + role + ",disconnected"
+func sentinels(v *View, _ [][]byte, w *resp.Writer) {
+	others := v.nodes(v.isOther)
+	w.Array(len(others))
+	for _, n := range others {
+		host, port := v.addr(n, slotmap.SentinelPort)
+		writePairs(w, v.fields(n, "sentinel", string(n.ID), host, port)...)
 	}
-	return role
+}
+
+// fields returns those that replicas and Sentinels have in common. Predis finds the first five by
+// their position. rueidis knows a replica that is down only by s-down-time, whose value the map
+// does not have.
+func (v *View) fields(n *slotmap.Node, role, name, host, port string) []string {
+	words := []string{"name", name, "ip", host, "port", port, "runid", string(n.ID), "flags"}
+	if n.HasFault() {
+		words = append(words, "s_down,"+role+",disconnected", "s-down-time", "0")
+	} else {
+		words = append(words, role)
+	}
+	return append(words, "down-after-milliseconds", v.downAfter())
 }
 
 func writePairs(w *resp.Writer, words ...string) {
@@ -195,12 +232,15 @@ func checkQuorum(v *View, _ [][]byte, w *resp.Writer) {
 		w.Error(errCutOff)
 		return
 	}
-	living := slices.DeleteFunc(v.others(), func(n *slotmap.Node) bool { return n.Failed })
+	living := slices.DeleteFunc(v.nodes(v.isOther), func(n *slotmap.Node) bool { return n.Failed })
 	w.SimpleString(fmt.Sprintf(
 		"OK %d usable Sentinels. Quorum and failover authorization can be reached", len(living)+1))
 }
 
 func myID(v *View, _ [][]byte, w *resp.Writer) { w.BulkString(string(v.Self)) }
+
+// Auth answers AUTH. The port needs no password, so any will do.
+func Auth(_ *View, _ [][]byte, w *resp.Writer) { w.OK() }
 
 // Hello writes the reply of HELLO for the connection with this id.
 func Hello(proto int, id int64, w *resp.Writer) {
@@ -255,9 +295,9 @@ func (v *View) infoSection() string {
 		status = "sdown"
 	}
 	for i, name := range v.names() {
-		fmt.Fprintf(&b, "master%d:name=%s,status=%s,address=%s,slaves=0,sentinels=%d\r\n", i, name,
+		fmt.Fprintf(&b, "master%d:name=%s,status=%s,address=%s,slaves=%d,sentinels=%d\r\n", i, name,
 			status, net.JoinHostPort(v.addr(v.Map.SentinelMaster(), slotmap.StandalonePort)),
-			len(v.others())+1)
+			len(v.nodes(v.isReplica)), len(v.nodes(v.isOther))+1)
 	}
 	return b.String()
 }
