@@ -66,8 +66,8 @@ func changePassword(m *machine) {
 	m.wantPasswords("third")
 }
 
-// wantPasswords checks that these passwords open all ports, and no others do. A wrong one is refused
-// only after a wait, so all are tried at once.
+// wantPasswords checks that these passwords open all ports, and no others do. A wrong one is
+// refused only after a wait, so all are tried at once.
 func (m *machine) wantPasswords(want ...string) {
 	m.t.Helper()
 	var all sync.WaitGroup
