@@ -147,7 +147,8 @@ groups:
           runbook_url: https://github.com/redoubtdb/redoubt/blob/main/docs/runbook.md#a-disk-that-fails-or-hangs
 
       - alert: RedoubtClientsRefused
-        expr: redoubt_finding{code=~"out-of-memory|script-busy|max-clients|clients-paused"} == 1
+        expr: |
+          redoubt_finding{code=~"out-of-memory|script-busy|max-clients|clients-paused|port-shut"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -326,6 +326,8 @@ tests:
         values: 1x8 0x60
       - series: 'redoubt_finding{job="redoubt",instance="a",code="clients-paused"}'
         values: 1x8 0x60
+      - series: 'redoubt_finding{job="redoubt",instance="a",code="port-shut"}'
+        values: 1x8 0x60
       - series: 'redoubt_finding{job="redoubt",instance="b",code="clients-paused"}'
         values: 0x6 1x1 0x60
       - series: 'redoubt_finding{job="redoubt",instance="b",code="weak-fsync"}'
@@ -336,7 +338,7 @@ tests:
       - expr: *firing
         eval_time: 2m
         exp_samples:
-          - {labels: '{alertname="RedoubtClientsRefused"}', value: 4}
+          - {labels: '{alertname="RedoubtClientsRefused"}', value: 5}
       - expr: *firing
         eval_time: 16m
         exp_samples:

@@ -36,6 +36,9 @@ func (s *Server) AddRefusals(r *health.Refusals) {
 	if limit := s.cfg.Load().Clients.Max; s.clientCount() >= limit {
 		r.MaxClients = limit
 	}
+	if s.plainPortIsShut() {
+		r.ShutPort = s.cfg.Load().Standalone.Port
+	}
 	s.pause.mu.Lock()
 	defer s.pause.mu.Unlock()
 	r.PauseMillis = max(time.Until(s.pause.until), 0).Milliseconds()
@@ -45,7 +48,8 @@ func (s *Server) AddRefusals(r *health.Refusals) {
 // if a TLS port demands certificates.
 func (s *Server) OpenPlainPorts() []int {
 	cfg := s.cfg.Load()
-	if !cfg.TLS.Serves || cfg.TLS.AuthClients != "yes" || s.Openness() == Closed {
+	if !cfg.TLS.Serves || cfg.TLS.AuthClients != "yes" || s.Openness() == Closed ||
+		s.plainPortIsShut() {
 		return nil
 	}
 	ports := slices.Compact([]int{cfg.Network.Port, cfg.Standalone.Port}) // alike on a single server

@@ -29,7 +29,7 @@ const (
 // refused already. It does not wait for their end, since a restart may be the remedy.
 var warnings = []health.Code{
 	health.NoSpareNode, health.NoSpareMachine, health.SingleServer, health.DiskSlow,
-	health.OutOfMemory, health.ScriptBusy, health.MaxClients, health.ClientsPaused,
+	health.OutOfMemory, health.ScriptBusy, health.MaxClients, health.ClientsPaused, health.PortShut,
 }
 
 // Wait returns the command wait.

@@ -74,6 +74,7 @@ const (
 	ScriptBusy       Code = "script-busy"
 	MaxClients       Code = "max-clients"
 	ClientsPaused    Code = "clients-paused"
+	PortShut         Code = "port-shut"
 	DiskSlow         Code = "disk-slow"
 	WeakFsync        Code = "weak-fsync"
 	DirectivesDiffer Code = "directives-differ"
@@ -110,6 +111,7 @@ var rules = []Rule{
 	{ScriptBusy, Warning, "a script holds up a node's clients", refused},
 	{MaxClients, Warning, "a node turns new clients away", refused},
 	{ClientsPaused, Warning, "CLIENT PAUSE holds a node's clients", refused},
+	{PortShut, Warning, "a plain standalone port turns all clients away", refused},
 	{DiskSlow, Warning, "a disk is too slow", badDisk},
 	{MemoryLimit, Warning, "a node is near its memory limit", "a-memory-limit"},
 	{MemberHeld, Warning, "a process dies at an entry", "entries-at-which-processes-die"},

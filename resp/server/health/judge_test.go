@@ -296,6 +296,7 @@ func faultCases() (cases []judgeCase) {
 		{ScriptBusy, func(r *Report, _ *Replica) { r.Refusals.ScriptMillis = 6000 }},
 		{"", func(r *Report, _ *Replica) { r.Refusals.ScriptMillis = 900 }},
 		{MaxClients, func(r *Report, _ *Replica) { r.Refusals.MaxClients = 10 }},
+		{PortShut, func(r *Report, _ *Replica) { r.Refusals.ShutPort = 6379 }},
 		{ClientsPaused, func(r *Report, _ *Replica) { r.Refusals.PauseMillis = 9000 }},
 		{WeakFsync, func(r *Report, _ *Replica) { r.Settings.AppendFsync = "everysec" }},
 		{"", func(r *Report, _ *Replica) { r.Settings.AppendFsync = "always" }},

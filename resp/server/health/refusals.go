@@ -38,6 +38,11 @@ func (j *judge) findRefusals() {
 			j.fault(MaxClients, n.ID, MaxClientsAdvice,
 				"turns new clients away: it has reached maxclients, which is %d", r.MaxClients)
 		}
+		if r.ShutPort != 0 {
+			j.fault(PortShut, n.ID, "Give the default user a password, or set standalone-port 0",
+				"turns all clients away at port %d, where they would need neither certificate nor password",
+				r.ShutPort)
+		}
 		if r.PauseMillis > 0 {
 			j.fault(ClientsPaused, n.ID, "Wait for its end, or send that node CLIENT UNPAUSE",
 				"lets writes or all commands wait, by a CLIENT PAUSE that ends in %v",

@@ -91,6 +91,8 @@ type Refusals struct {
 	ScriptMillis int64 `json:"script_millis,omitempty"`
 	MaxClients   int   `json:"max_clients,omitempty"`  // maxclients, if the node has that many
 	PauseMillis  int64 `json:"pause_millis,omitempty"` // what is left of a CLIENT PAUSE
+	// ShutPort is the plain standalone port, if it admits nobody because it would admit anybody.
+	ShutPort int `json:"shut_port,omitempty"`
 }
 
 // Settings is what is judged of a node's configuration. It is zero in the reports of release 0.3.0.
