@@ -23,6 +23,8 @@ func TestCommandsOfTheStream(t *testing.T) {
 		sent, doubt string
 	}{
 		"no data": {stream: "PING; publish a b; REPLCONF GETACK *; SCRIPT LOAD x"},
+		"what only a master may send": {stream: "XTRIM s MAXLEN = 5 LIMIT 9; SET a 1 IFEQ 0 XX",
+			sent: "XTRIM s MAXLEN = 5; SET a 1 IFEQ 0"},
 		"split": {stream: "mset a 1 b 2; MSETNX c 3 d 4; unlink a b; DEL {a}1 {a}2",
 			sent: "SET a 1; SET b 2; SET c 3; SET d 4; unlink a; unlink b; DEL {a}1 {a}2"},
 		"transactions": {stream: "MULTI; INCR a; INCR {a}b; EXEC; MULTI; INCR a; INCR b; EXEC",
