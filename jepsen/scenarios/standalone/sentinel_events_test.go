@@ -127,11 +127,12 @@ func TestSentinelTellsAnnouncedAddress(t *testing.T) {
 		listener := listen(t, c, 1)
 		for _, host := range []int{0, 2} {
 			simtest.Do(t, c, host, "CONFIG", "SET", "replica-announce-ip", "db.example",
-				"replica-announce-port", fmt.Sprint(100+host))
+				"replica-announce-port", fmt.Sprint(100+host),
+				"sentinel-announce-port", fmt.Sprint(200+host))
 		}
 		awaitAnswer(t, c, 1, "GET-MASTER-ADDR-BY-NAME", "[db.example 100]")
 		awaitAnswer(t, c, 1, "REPLICAS", "ip db.example port 102")
-		awaitAnswer(t, c, 1, "SENTINELS", "ip db.example port "+sentinelPort)
+		awaitAnswer(t, c, 1, "SENTINELS", "ip db.example port 202")
 		listener.hearsNothing()
 	})
 }

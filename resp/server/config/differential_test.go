@@ -26,7 +26,7 @@ func ours() []string {
 	return []string{
 		"read-consistency", "replica-read-consistency", "acl-rescue", "event-loop",
 		"standalone-port", "standalone-tls-port", "standalone-timeout", "sentinel-port",
-		"sentinel-master-names", "http-port", "log-format",
+		"sentinel-announce-port", "sentinel-master-names", "http-port", "log-format",
 		"raft-log-engine", "raft-snapshot-entries", "raft-trailing-entries",
 		"cluster-databases", "cluster-allow-cross-slot", "cluster-slot-stats-enabled",
 		"cluster-slot-migration-bandwidth", "availability-zone",

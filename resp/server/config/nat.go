@@ -36,7 +36,7 @@ type ForSentinels struct {
 func (c *Config) forSentinels() ForSentinels {
 	return ForSentinels{
 		Host: c.str("replica-announce-ip"), Port: c.int("replica-announce-port"),
-		Unlisted: !c.bool("replica-announced"),
+		SentinelPort: c.int("sentinel-announce-port"), Unlisted: !c.bool("replica-announced"),
 	}
 }
 

@@ -55,7 +55,11 @@ var meanings = map[string]string{
 	"replica-read-consistency": "`linearizable` or `stale`; see below",
 	"requirepass":              "password of clients, and of nodes that join",
 
-	"sentinel-master-names": "the names that `SENTINEL MASTERS` lists and `+switch-master` announces",
+	"replica-announce-ip":    "the host that [Sentinel ports](one-address.md#sentinel) tell",
+	"replica-announce-port":  "the standalone port that Sentinel ports tell",
+	"replica-announced":      "`no` leaves the node out of `SENTINEL REPLICAS`",
+	"sentinel-announce-port": "the Sentinel port that the other Sentinel ports tell",
+	"sentinel-master-names":  "the names that `SENTINEL MASTERS` lists",
 
 	"sentinel-port":       "where the node [is a Sentinel](one-address.md#sentinel); 0 is none",
 	"standalone-port":     "where the node is [one standalone Redis](one-address.md); 0 is none",

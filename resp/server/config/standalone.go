@@ -39,6 +39,7 @@ func standaloneDirectives() []directive {
 		integer("standalone-tls-port", "0", 0, maxPort).with(immutable),
 		integer("standalone-timeout", "30000", minStandaloneTimeoutMilli, maxStandaloneTimeoutMilli),
 		integer("sentinel-port", "0", 0, maxPort).with(immutable),
+		integer("sentinel-announce-port", "0", 0, maxPort),
 		special("sentinel-master-names", "mymaster", parseMasterNames),
 	}
 }

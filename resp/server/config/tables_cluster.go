@@ -44,7 +44,6 @@ func storageDirectives() []directive {
 
 func replicationDirectives() []directive {
 	const (
-		announce = "has no effect: see cluster-announce-ip and cluster-announce-port"
 		majority = "has no effect: a write is acknowledged only when a majority of its group has it"
 		stale    = "has no effect: see replica-read-consistency"
 		readOnly = "has no effect: a replica never takes writes of its own"
@@ -58,11 +57,11 @@ func replicationDirectives() []directive {
 		boolean("replica-ignore-maxmemory", "yes").also("slave-ignore-maxmemory").says(noteReplStream),
 		boolean("replica-ignore-disk-write-errors", "no").says(disk).unless("no"),
 		boolean("replica-lazy-flush", "no").also("slave-lazy-flush").says(noteMemory).unless("no"),
-		boolean("replica-announced", "yes").says(announce).unless("yes"),
+		boolean("replica-announced", "yes"),
 		integer("replica-priority", "100", 0, maxInt32).also("slave-priority").
 			says(priority).unless("100"),
-		text("replica-announce-ip", "").also("slave-announce-ip").says(announce),
-		integer("replica-announce-port", "0", 0, maxPort).also("slave-announce-port").says(announce),
+		text("replica-announce-ip", "").also("slave-announce-ip").checked(checkShown),
+		integer("replica-announce-port", "0", 0, maxPort).also("slave-announce-port"),
 		integer("min-replicas-to-write", "0", 0, maxInt32).also("min-slaves-to-write").
 			says(majority).unless("0"),
 		integer("min-replicas-max-lag", "10", 0, maxInt32).also("min-slaves-max-lag").
