@@ -3,6 +3,7 @@ package security
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -369,6 +370,10 @@ func TestPlainPortBesideCertificates(t *testing.T) {
 			if r := conn.Do("GET", "a"); r.Err == nil {
 				t.Errorf("stranger %d has read a key", i)
 			}
+		}
+		if all := fmt.Sprint(c.Node(0).Report().Findings); !strings.Contains(all, "port-shut") ||
+			strings.Contains(all, "plain-port-open") {
+			t.Errorf("the findings are %s", all)
 		}
 	}, requirePass("old")...)
 }
