@@ -145,12 +145,12 @@ func (s *state) mayMeetMark(spec *command.Spec, args [][]byte) bool {
 // command can run: the marks that it replaces are deleted.
 func (s *state) needsMarked(spec *command.Spec, args [][]byte) bool {
 	switch {
-	case spec.Flags.Has(command.Script), spec.Name == "rename":
+	case spec.Flags.Has(command.Script), isAny(args[0], "RENAME"):
 		return false
-	case spec.Name == "renamenx", spec.Name == "copy":
+	case isAny(args[0], "RENAMENX", "COPY"):
 		s.unmark(s.targetDatabase(args), args[2])
 		return false
-	case spec.Name == "move":
+	case isAny(args[0], "MOVE"):
 		s.unmark(s.targetDatabase(args), args[1])
 		return false
 	case !s.mayMeetMark(spec, args):
@@ -170,18 +170,14 @@ func (s *state) needsMarked(spec *command.Spec, args [][]byte) bool {
 	return false
 }
 
-// replaces reports whether a command leaves nothing of the keys that it writes.
+// replaces reports whether a command leaves nothing of the keys that it writes: it declares them as
+// overwritten or removed, and has no option that looks at them.
 func replaces(spec *command.Spec, args [][]byte) bool {
-	switch spec.Name {
-	case "set", "msetex":
-		return !slices.ContainsFunc(args[3:], func(option []byte) bool {
-			return isAny(option, "KEEPTTL", "XX", "IFEQ", "IFNE", "IFDEQ", "IFDNE")
-		})
-	case "del", "unlink", "setnx", "setex", "psetex", "getset", "mset", "msetnx", "restore",
-		"bitop", "sort", "georadius", "georadiusbymember":
-		return true
-	}
-	return strings.HasSuffix(spec.Name, "store")
+	return !slices.ContainsFunc(spec.Keys, func(k command.KeySpec) bool {
+		return slices.Contains(k.FlagsOf(args), "RW")
+	}) && !slices.ContainsFunc(args[min(3, len(args)):], func(option []byte) bool {
+		return isAny(option, "KEEPTTL", "XX", "IFEQ", "IFNE", "IFDEQ", "IFDNE")
+	})
 }
 
 // removeMarked deletes the keys whose values are unknown.
