@@ -94,7 +94,7 @@ func (j *judge) findDiskFaults(id slotmap.NodeID, r *Report) {
 	}
 	if r.Disk.SnapshotFailed && r.Ready { // a replica that catches up cannot take one
 		j.fault(SnapshotFailed, id, "Mend what the node logs, and send it BGSAVE",
-			"has failed to write a snapshot, so its log grows")
+			"has failed to write a snapshot or its RDB file")
 	}
 	if n := r.Disk.SetAsideStores; n > 0 {
 		j.fault(StoresSetAside, id, "They are in set-aside/ in its data directory. "+
