@@ -67,6 +67,7 @@ func (m *Machine) applyBody(h Header, body []byte, batch []*Request) error {
 		return err
 	case KindNewTerm:
 		m.endWaits(EndNewTerm, func(*waiter) bool { return true })
+		m.resetIdleTimes()
 		d := decoder{rest: body}
 		return d.end()
 	}

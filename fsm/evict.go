@@ -12,9 +12,9 @@ import (
 
 // Eviction: how the keys are kept within maxmemory.
 //
-//  1. Every member counts the bytes of its keys (keyspace/account.go). Under an LRU or LFU policy
-//     it also records their use (keyspace/usage.go). That record is not replicated: a new leader
-//     starts with the uses that it has seen itself.
+//  1. Every member counts the bytes of its keys (keyspace/account.go), and records their use
+//     (keyspace/usage.go). That record is not replicated: a new leader starts with the uses that it
+//     has seen itself.
 //  2. The leader decides. If the entry that it is building would take the keys over the limit, it
 //     chooses keys to evict (ChooseVictims) and lists them after the commands (Encoder.AddVictims).
 //     So memory is freed as fast as it is used, and no client waits for a second entry. If no
@@ -72,13 +72,16 @@ type MemoryRules struct {
 
 func (r *MemoryRules) evicts() bool { return r.Policy.By != NoEviction && !r.NeverEvicts }
 
-// usage returns how the use of keys must be tracked, or nil if the policy needs no tracking.
+// usage returns how the use of keys must be tracked, or nil for a machine without rules. Policies
+// that need no marks track the last use, for OBJECT IDLETIME.
 func (r *MemoryRules) usage() *keyspace.Usage {
-	if r == nil || r.Policy.By != ByLRU && r.Policy.By != ByLFU {
+	if r == nil {
 		return nil
 	}
+	by := r.Policy.By
 	return &keyspace.Usage{
-		Frequency: r.Policy.By == ByLFU, LogFactor: r.LogFactor, Decay: r.Decay,
+		Evicts: by == ByLRU || by == ByLFU, Frequency: by == ByLFU,
+		LogFactor: r.LogFactor, Decay: r.Decay,
 	}
 }
 
@@ -209,6 +212,18 @@ func (m *Machine) followMemoryRules() {
 	m.run.lockAll()
 	m.keys.SetNow(m.Now())
 	m.keys.Track(usage)
+	m.run.unlockSlots()
+}
+
+// resetIdleTimes lets idle times begin anew, as a restart of Redis does. A new leader has not seen
+// the earlier reads, and would call keys idle that are in use. Marks for eviction stay: the times
+// of the writes are a better guide than none.
+func (m *Machine) resetIdleTimes() {
+	if u := m.keys.Tracked(); u == nil || u.Evicts {
+		return
+	}
+	m.run.lockAll()
+	m.keys.ResetUsage()
 	m.run.unlockSlots()
 }
 

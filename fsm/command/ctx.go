@@ -548,17 +548,16 @@ func (c *Ctx) cleared(database uint32) {
 // lookup returns the value and expire time of key, nil and 0 if there is none.
 func (c *Ctx) lookup(key []byte) (keyspace.Value, int64) {
 	d := c.DictOf(key)
-	if c.Keys.Tracked() != nil && !c.Untouched {
-		d.Use(key, c.Now, c.Rand.Peek())
-	}
-	var v keyspace.Value
-	var expire int64
-	var ok bool
+	var pos int
 	if c.Applying {
-		v, expire, ok = d.LookupToWrite(key)
+		pos = d.FindToWrite(key)
 	} else {
-		v, expire, ok = d.Lookup(key)
+		pos = d.Find(key)
 	}
+	if pos >= 0 && !c.Untouched {
+		d.Use(pos, c.Now, c.Rand.Peek())
+	}
+	v, expire, ok := d.ValueAt(pos)
 	ok = ok && !c.Gone(v, expire)
 	if c.Lookups != nil && (!c.Applying || c.OnlyReads) {
 		c.Lookups.count(ok)

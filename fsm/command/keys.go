@@ -553,7 +553,7 @@ func runObjectFreq(c *Ctx) {
 	}
 }
 
-// runObjectIdletime replies with the idle time on this member, 0 if it does not track LRU.
+// runObjectIdletime replies with the idle time that this member has seen.
 func runObjectIdletime(c *Ctx) {
 	const second = 1000
 	if objectArg(c) == nil {
@@ -566,12 +566,11 @@ func runObjectIdletime(c *Ctx) {
 	c.W.Int(c.idle(c.Args[2]) / second)
 }
 
-// runObjectRefcount shows small integers as shared, as Redis does unless it tracks the use of keys.
+// runObjectRefcount shows small integers as shared, as Redis does unless it evicts by LRU or LFU.
 func runObjectRefcount(c *Ctx) {
-	v := objectArg(c)
-	switch {
+	switch v, u := objectArg(c), c.tracked(); {
 	case v == nil:
-	case isSharedInteger(v) && c.tracked() == nil:
+	case isSharedInteger(v) && (u == nil || !u.Evicts):
 		c.W.Int(sharedRefcount)
 	default:
 		c.W.Int(1)

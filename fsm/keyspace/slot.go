@@ -110,7 +110,11 @@ func (d *Dict) Len() int { return d.dense.Len() }
 
 // Lookup returns the value for reading and when it expires (ms, 0 never), expired or not.
 func (d *Dict) Lookup(key []byte) (v Value, expire int64, ok bool) {
-	pos := d.find(key)
+	return d.ValueAt(d.find(key))
+}
+
+// ValueAt is Lookup of the key at a position, which is -1 for a key that is absent.
+func (d *Dict) ValueAt(pos int) (v Value, expire int64, ok bool) {
 	if pos < 0 {
 		return nil, 0, false
 	}
@@ -190,16 +194,9 @@ func (d *Dict) scan(key []byte) int {
 
 func (d *Dict) nameAt(pos int) string { return d.dense.At(pos).key() }
 
-// LookupToWrite is Lookup for a caller that may write the key next. The caller holds the slot's
-// lock exclusively.
-func (d *Dict) LookupToWrite(key []byte) (v Value, expire int64, ok bool) {
-	pos := d.findAgain(key)
-	if pos < 0 {
-		return nil, 0, false
-	}
-	r := d.dense.At(pos)
-	return r.value(), r.expire, true
-}
+// FindToWrite is Find for a caller that may write the key next. The caller holds the slot's lock
+// exclusively.
+func (d *Dict) FindToWrite(key []byte) int { return d.findAgain(key) }
 
 // findAgain is find for the writer. A command looks up the same key several times, so findAgain
 // first tries the position of the last key found.

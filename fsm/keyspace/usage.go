@@ -5,13 +5,14 @@ import (
 	"sync/atomic"
 )
 
-// Usage says what a member tracks about the use of its keys, for eviction: when each was used last,
-// or how often. Reads are not in the log, so this data differs between members and is not part of
-// the replicated state. Only the choice of keys to evict, and OBJECT's replies, may depend on it.
+// Usage says what a member tracks about the use of its keys: when each was used last, or how often.
+// Reads are not in the log, so this data differs between members and is not part of the replicated
+// state. Only the choice of keys to evict, and OBJECT's replies, may depend on it.
 //
 // Each key has a four-byte mark, in an array parallel to the records. Readers share the slot's
 // lock, so marks are written atomically; one of two concurrent updates may be lost.
 type Usage struct {
+	Evicts    bool // the policy evicts by these marks
 	Frequency bool // LFU; otherwise LRU
 	LogFactor int  // the higher, the more uses a step of the frequency takes
 	Decay     int  // idle minutes after which the frequency falls by one; 0: never
@@ -55,6 +56,15 @@ func (all *Keyspace) Track(rules *Usage) {
 	}
 }
 
+// ResetUsage gives every key the mark of a new key. The caller holds all locks.
+func (all *Keyspace) ResetUsage() {
+	for _, db := range all.dbs {
+		for _, d := range db.dicts {
+			d.startUsage()
+		}
+	}
+}
+
 // Tracked returns what is kept about the use of keys, nil: nothing.
 func (all *Keyspace) Tracked() *Usage { return all.tracked }
 
@@ -91,10 +101,10 @@ func (d *Dict) dropUsage(pos, last int) {
 	}
 }
 
-// Use records a use of the key at now (ms), if the key exists and uses are tracked. entropy drives
-// the probabilistic LFU counter, and should differ from call to call.
-func (d *Dict) Use(key []byte, now int64, entropy uint64) {
-	if pos := d.find(key); pos >= 0 && d.usage != nil {
+// Use records a use of the key at pos at the time now (ms), if uses are tracked. entropy drives the
+// probabilistic LFU counter, and should differ from call to call.
+func (d *Dict) Use(pos int, now int64, entropy uint64) {
+	if d.usage != nil {
 		d.usage.use(pos, now, entropy)
 	}
 }

@@ -27,7 +27,7 @@ func TestFrequencyWhenTimeGoesBack(t *testing.T) {
 	d := k.Slot(0).In(0)
 	d.Put(key, NewSet(), 0)
 	d.SetFrequency(key, 100, minute)
-	d.Use(key, minute-1, 1)
+	d.Use(d.Find(key), minute-1, 1)
 	if got := d.Frequency(d.Find(key), minute); got < 99 {
 		t.Errorf("the frequency has fallen from 100 to %d", got)
 	}
