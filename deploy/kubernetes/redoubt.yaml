@@ -36,9 +36,11 @@ metadata:
 spec:
   serviceName: redoubt-nodes
   replicas: 3
-  # No pod gets ready alone. An update still takes one after the other.
+  # No pod gets ready alone.
   podManagementPolicy: Parallel
-  minReadySeconds: 5
+  # With Parallel, a rolling update of Kubernetes before 1.37 may delete a pod while another is down,
+  # which takes the majority. So you replace the pods yourself: docs/install.md has the steps.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app.kubernetes.io/name: redoubt, app.kubernetes.io/component: node}
   template:
@@ -60,7 +62,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: redoubt, app.kubernetes.io/component: node}
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 35
       securityContext:
         runAsNonRoot: true
         fsGroup: 7000
@@ -70,6 +72,10 @@ spec:
         - name: redoubt
           image: redoubt:0.4.0
           args:
+            # The probes call the pod's first address, be it IPv4 or IPv6.
+            - --bind
+            - $(POD_IP)
+            - 127.0.0.1
             # By these names the pods find each other when all come back under new addresses.
             - --cluster-announce-hostname
             - $(POD_NAME).redoubt-nodes.$(POD_NAMESPACE).svc
@@ -77,6 +83,8 @@ spec:
             - --maxmemory
             - 1250mb
           env:
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
@@ -88,6 +96,9 @@ spec:
             - {name: standalone, containerPort: 7100}
             - {name: http, containerPort: 7300}
             - {name: bus, containerPort: 17000}
+          # The Service sends new clients to a pod for some seconds after its deletion.
+          lifecycle:
+            preStop: {exec: {command: [sleep, "5"]}}
           # Up to an hour for reading the log and the snapshot.
           startupProbe:
             httpGet: {path: /healthz, port: http}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -36,6 +37,7 @@ type object struct {
 		Policy          string `yaml:"podManagementPolicy"`
 		MaxUnavailable  int    `yaml:"maxUnavailable"`
 		Replicas        int
+		Update          struct{ Type string } `yaml:"updateStrategy"`
 		Template        podTemplate
 		Claims          []object `yaml:"volumeClaimTemplates"`
 	}
@@ -87,6 +89,9 @@ type podContainer struct {
 	Security struct {
 		ReadOnly bool `yaml:"readOnlyRootFilesystem"`
 	} `yaml:"securityContext"`
+	Lifecycle struct {
+		PreStop struct{ Exec struct{ Command []string } } `yaml:"preStop"`
+	}
 	Startup   probe `yaml:"startupProbe"`
 	Liveness  probe `yaml:"livenessProbe"`
 	Readiness probe `yaml:"readinessProbe"`
@@ -152,6 +157,16 @@ func TestManifestsFit(t *testing.T) {
 	if headless.ClusterIP != "None" || !headless.PublishNotReady || set.Policy != "Parallel" {
 		t.Error("pods must be started, and have names, while others are not ready")
 	}
+	if set.Update.Type != "OnDelete" {
+		t.Error("a rolling update of Parallel pods may delete one while another is down")
+	}
+	node := set.Template.Spec.Containers[0]
+	if len(node.Lifecycle.PreStop.Exec.Command) == 0 {
+		t.Error("a pod must serve until the Service has stopped sending clients to it")
+	}
+	if !strings.Contains(strings.Join(node.Args, " "), "--bind $(POD_IP) ") {
+		t.Errorf("a pod must listen at the address that is probed, of either family: %q", node.Args)
+	}
 	if most := objects["PodDisruptionBudget/redoubt"].Spec.MaxUnavailable; most != 1 {
 		t.Errorf("%d pods may be disrupted at once, want 1", most)
 	}
@@ -167,13 +182,16 @@ type kubelet struct {
 	next   byte              // the end of the next address to give out
 }
 
-// container returns what a template says of the pod with the given name.
-func (k *kubelet) container(template podTemplate, name string) container {
+// container returns what a template says of the pod with the given name, on machine i.
+func (k *kubelet) container(template podTemplate, name string, i int) container {
+	ip, _, _ := net.SplitHostPort(k.at(i, 0))
 	spec := template.Spec.Containers[0]
 	c := container{args: slices.Clone(spec.Args), readOnly: spec.Security.ReadOnly,
 		volumes: map[string]string{}}
 	known := map[string]string{
-		"metadata.name": name, "metadata.namespace": namespace, "redoubtpassword": oddPassword}
+		"metadata.name": name, "metadata.namespace": namespace, "status.podIP": ip,
+		"redoubtpassword": oddPassword,
+	}
 	for _, e := range spec.Env {
 		value, ok := known[e.From.Field.Path+e.From.Secret.Name+e.From.Secret.Key]
 		if !ok {
@@ -218,7 +236,7 @@ func (k *kubelet) schedule(pods ...int) {
 	for _, i := range pods {
 		k.next++
 		must(k.t, k.Move(i, k.next))
-		k.pods[i] = k.run(i, k.image, k.container(k.set.Spec.Template, k.podName(i)))
+		k.pods[i] = k.run(i, k.image, k.container(k.set.Spec.Template, k.podName(i), i))
 	}
 	for _, i := range pods {
 		eventually(k.t, func() error { return k.probe(i, k.node().Startup) })
@@ -261,7 +279,7 @@ func playKubernetes(t *testing.T, l *lab) {
 		set: objects["StatefulSet/redoubt"], claims: map[string]string{}, next: 10}
 	k.pods = make([]*system, k.set.Spec.Replicas)
 	all, jobMachine := []int{0, 1, 2}, 3
-	job := k.container(objects["Job/redoubt-create"].Spec.Template, "redoubt-create-x")
+	job := k.container(objects["Job/redoubt-create"].Spec.Template, "redoubt-create-x", jobMachine)
 	status := job
 	status.args = []string{"redoubt-cluster", "status", "--addr", "redoubt-0.redoubt-nodes:7000"}
 	// service returns where the Service redoubt:6379 leads if it picks pod i.
@@ -287,7 +305,7 @@ func playKubernetes(t *testing.T, l *lab) {
 	}
 	writeKeys(t, service(0), oddPassword)
 
-	// The next pod stops as soon as the last one is ready, and the others go on serving.
+	// The update of docs/install.md. The other pods go on serving.
 	for _, i := range slices.Backward(all) {
 		if status := k.pods[i].stop(syscall.SIGTERM); status != 0 {
 			t.Errorf("pod %d ends with %d", i, status)
@@ -295,6 +313,9 @@ func playKubernetes(t *testing.T, l *lab) {
 		checkKeys(t, service((i+1)%len(all)), oddPassword)
 		k.schedule(i)
 		k.awaitReady(i)
+		wait := job
+		wait.args = []string{"redoubt-cluster", "wait", "--addr", "127.0.0.1:7000"}
+		l.runUntil(0, i, k.image, wait)
 	}
 
 	// A pod without a majority is not restarted.

@@ -85,6 +85,17 @@ func KeysOfRedis(dial client.Dial, addr string) ([]string, error) {
 	return keys, r.err
 }
 
+// ReadSingle is like Read for a single server, which has no slots and no CLUSTER commands.
+func ReadSingle(dial client.Dial, addr string) (Contents, error) {
+	conn, err := client.Open(context.Background(), dial, addr, 10*time.Second)
+	if err != nil {
+		return Contents{}, err
+	}
+	defer conn.Close()
+	r := &reader{conn: conn}
+	return Contents{Users: r.users(), Libraries: r.libraries(), Keys: r.allKeys()}, r.err
+}
+
 func readNode(dial client.Dial, addr string, keys bool) (c Contents, masters []string, err error) {
 	conn, err := client.Open(context.Background(), dial, addr, 10*time.Second)
 	if err != nil {
