@@ -1,7 +1,6 @@
 package proc
 
 import (
-	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,7 +11,6 @@ import (
 	"time"
 
 	"github.com/redoubtdb/redoubt/resp/client"
-	"github.com/redoubtdb/redoubt/slotmap"
 )
 
 // What may happen while nodes of the last release run beside this build.
@@ -24,7 +22,6 @@ func TestDuringUpgrade(t *testing.T) {
 		"a new founder":  func(t *testing.T, a, b string) { administerMixed(t, b, a) },
 		"a lost group":   loseGroup,
 		"lost metadata":  loseMetadata,
-		"old TAKEOVER":   takeOverOld,
 	} {
 		wg.Go(func() { t.Run(name, func(t *testing.T) { test(t, older, newer) }) })
 	}
@@ -72,11 +69,11 @@ func administerMixed(t *testing.T, first, second string) {
 	settle(t, c)
 	audit(t, l)
 	awaitSameDigests(t, c)
-	awaitLevel(t, c, slotmap.BaseLevel, 0, 1, 2, 3)
+	awaitLevel(t, c, lastLevel, 0, 1, 2, 3)
 }
 
 // loseGroup loses a master and its witness when only their replica is upgraded. They return with
-// the old program, which must end, and then with the new one.
+// the old program, and serve the recovered group.
 func loseGroup(t *testing.T, older, newer string) {
 	c := clusterOf(t, older, 6, 1)
 	const master = 0
@@ -90,17 +87,16 @@ func loseGroup(t *testing.T, older, newer string) {
 	eventually(t, "the replica has all writes", func() bool {
 		return must(t, c, master, "DEBUG", "DIGEST") == must(t, c, replica, "DEBUG", "DIGEST")
 	})
-	recoverUpgraded(t, c, newer, replica, master, witness)
+	recoverMixed(t, c, replica, master, witness)
 	for _, i := range []int{master, witness} {
-		tooOld(t, c, i, older)
-		restartWith(t, c, newer, i)
+		restartWith(t, c, older, i)
 	}
 	settle(t, c)
 	audit(t, l)
 }
 
 // loseMetadata loses three of the five nodes of a cluster when one of the others is upgraded. One
-// returns with the old program, and does no harm. With the new one it learns that it is lost.
+// returns with the old program, and learns that it is lost.
 func loseMetadata(t *testing.T, older, newer string) {
 	c := oneGroup(t, older, 5)
 	eventually(t, "all nodes vote on metadata", func() bool { return metaVoters(c, 0) == 5 })
@@ -110,26 +106,20 @@ func loseMetadata(t *testing.T, older, newer string) {
 	await(t, l, 100)
 	l.Stop()
 	awaitSameDigests(t, c)
-	recoverUpgraded(t, c, newer, 4, 0, 1, 2)
-	restartWith(t, c, older, 0)
+	recoverMixed(t, c, 4, 0, 1, 2)
 	eventually(t, "a survivor takes writes", func() bool {
 		set := []string{"SET", "after", "recovery"}
 		return c.Call(3, set...).Err == nil || c.Call(4, set...).Err == nil
 	})
-	if r := c.Call(0, "GET", "after"); r.Err == nil {
-		t.Errorf("a lost node answers %q", r.Value)
-	}
-	sendSignal(t, c, 0, syscall.SIGTERM)
-	c.Use(newer)
+	c.Use(older)
 	check(t, c.Launch(0))
 	eventually(t, "the lost node ends", func() bool { return !c.Running(0) })
 	contains(t, "its log", c.LogTail(0), "named lost")
 	audit(t, l)
 }
 
-// recoverUpgraded kills nodes, and has an upgraded one recover from that. It is refused until all
-// survivors are upgraded. Then it raises the level, for which the lost nodes are not asked.
-func recoverUpgraded(t *testing.T, c *Cluster, newer string, origin int, lost ...int) {
+// recoverMixed kills nodes, and has an upgraded one recover from that, beside old survivors.
+func recoverMixed(t *testing.T, c *Cluster, origin int, lost ...int) {
 	t.Helper()
 	prepare := []string{"CLUSTER", "RECOVER", "PREPARE", "LOST"}
 	for _, i := range lost {
@@ -138,26 +128,6 @@ func recoverUpgraded(t *testing.T, c *Cluster, newer string, origin int, lost ..
 	for _, i := range lost {
 		sendSignal(t, c, i, syscall.SIGKILL)
 	}
-	var survivors []int
-	for i := range c.Len() {
-		if i != origin && !slices.Contains(lost, i) {
-			survivors = append(survivors, i)
-		}
-	}
-	last := survivors[len(survivors)-1]
-	for _, i := range survivors[:len(survivors)-1] {
-		restartWith(t, c, newer, i)
-	}
-	refusal := must(t, c, last, "CLUSTER", "MYID") + " runs an older release"
-	var err error
-	if !Until(30*time.Second, func() bool { // others come first while nodes find each other
-		err = c.Call(origin, prepare...).Err
-		return err == nil || strings.Contains(err.Error(), refusal)
-	}) || err == nil {
-		t.Fatalf("PREPARE beside an old survivor: %v", err)
-	}
-	awaitLevel(t, c, slotmap.BaseLevel, origin)
-	restartWith(t, c, newer, last)
 	var plan client.Reply
 	if !Until(30*time.Second, func() bool {
 		plan = c.Call(origin, prepare...)
@@ -167,7 +137,7 @@ func recoverUpgraded(t *testing.T, c *Cluster, newer string, origin int, lost ..
 	}
 	id, _, _ := strings.Cut(strings.TrimPrefix(plan.Value.Array()[0].String(), "plan "), ":")
 	must(t, c, origin, "CLUSTER", "RECOVER", "COMMIT", id)
-	awaitLevel(t, c, slotmap.NewestLevel, append(survivors, origin)...)
+	awaitLevel(t, c, lastLevel, origin)
 }
 
 // memberOf returns the node that has a role in a master's data group, as CLUSTER GROUPS names it.
@@ -187,37 +157,4 @@ func restartWith(t *testing.T, c *Cluster, server string, i int) {
 	sendSignal(t, c, i, syscall.SIGTERM)
 	c.Use(server)
 	check(t, c.Start(i))
-}
-
-// takeOverOld sends TAKEOVER to an old node that lacks writes, which an upgraded one has. The old
-// node cannot compare their logs, and must refuse. Once it is upgraded, it keeps those writes.
-func takeOverOld(t *testing.T, older, newer string) {
-	c := oneGroup(t, older, 5)
-	const lagging, upgraded = 3, 4
-	eventually(t, "all nodes vote on metadata", func() bool { return metaVoters(c, 0) == 5 })
-	sendSignal(t, c, lagging, syscall.SIGKILL)
-	master := c.master(-1)
-	succeeds(t, c, master, "SET", "k", "acknowledged")
-	eventually(t, "the other survivor has the write", func() bool {
-		return must(t, c, master, "DEBUG", "DIGEST") == must(t, c, upgraded, "DEBUG", "DIGEST")
-	})
-	for i := range lagging {
-		sendSignal(t, c, i, syscall.SIGKILL)
-	}
-	restartWith(t, c, older, lagging)
-	succeeds(t, c, lagging, "CLUSTER", "REBUILD-METADATA")
-	eventually(t, "the other survivor follows the rebuilt group", func() bool {
-		return c.Info(upgraded, "raft_meta_leader", "INFO", "raft") != ""
-	})
-	restartWith(t, c, newer, upgraded)
-	eventually(t, "the lost nodes are marked", func() bool {
-		return strings.Count(must(t, c, lagging, "CLUSTER", "NODES"), ",fail ") == 3
-	})
-	err := c.Call(lagging, "CLUSTER", "FAILOVER", "TAKEOVER").Err
-	contains(t, "the old TAKEOVER", fmt.Sprint(err), c.Addr(upgraded)+") may hold acknowledged")
-	restartWith(t, c, newer, lagging)
-	succeeds(t, c, lagging, "CLUSTER", "FAILOVER", "TAKEOVER")
-	eventually(t, "the write is served", func() bool {
-		return c.Call(lagging, "GET", "k").Value.String() == "acknowledged"
-	})
 }

@@ -18,8 +18,11 @@ import (
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
-// lastRelease is the commit of release 0.2.0, the oldest that can run beside this build.
-const lastRelease = "9c8eb787"
+// The commit and the level of release 0.3.0, the oldest that can run beside this build.
+const (
+	lastRelease = "d3e67fa2"
+	lastLevel   = slotmap.LevelThird
+)
 
 // A cluster of the last release is upgraded to the present build, node by node, while it serves;
 // then back, as long as one node has kept the level from rising; then again, to the end. No
@@ -30,8 +33,7 @@ const lastRelease = "9c8eb787"
 // slotmap/level.go says what to do.
 func TestUpgrade(t *testing.T) {
 	older, newer := oldBuild(t), serverBinary(t)
-	// Short logs: members that were away are sent snapshots, by builds of either age. A node of
-	// the last release that announces its address has to be called back there.
+	// Short logs: members that were away are sent snapshots, by builds of either age.
 	c := clusterOf(t, older, 6, 1, "--raft-snapshot-entries", "200",
 		"--raft-trailing-entries", "50", "--cluster-announce-ip", "127.0.0.1")
 	l := StartLoad(c, 3, clientTimeout)
@@ -46,9 +48,8 @@ func TestUpgrade(t *testing.T) {
 	eventually(t, "the old node is shown", func() bool {
 		return c.Info(0, "cluster_level_waits_for", "CLUSTER", "INFO") == id
 	})
-	awaitLevel(t, c, slotmap.BaseLevel, 0, last)
+	awaitLevel(t, c, lastLevel, 0, last)
 	// A node has got another address since its upgrade, as a pod does. It goes back all the same.
-	// Its client address, which the last release could not decode, must not reach the old node.
 	succeeds(t, c, 0, "CONFIG", "SET", "cluster-announce-hostname", "localhost",
 		"cluster-announce-client-ipv6", "2001:db8::1")
 	eventually(t, "the old node knows the new address", func() bool {
@@ -110,7 +111,7 @@ func exchange(t *testing.T, c *Cluster, l *Load, i int, server string) {
 	settle(t, c)
 }
 
-// awaitSettled waits until a node's survey lets a rolling restart go on. Old nodes give no report.
+// awaitSettled waits until a node's survey lets a rolling restart go on.
 func awaitSettled(t *testing.T, c *Cluster, i int) {
 	t.Helper()
 	var s health.Survey
@@ -139,7 +140,7 @@ func tooOld(t *testing.T, c *Cluster, i int, server string) {
 	}
 	// Its config file or the metadata log tells it, unless a data group's entry comes first.
 	if tail := c.LogTail(i); !strings.Contains(tail, "start a newer build") &&
-		!strings.Contains(tail, "level 3 of an entry, this build knows 2") {
+		!strings.Contains(tail, "level 4 of an entry, this build knows 3") {
 		t.Errorf("it does not say why it ended: %s", tail)
 	}
 }
@@ -182,7 +183,7 @@ func oldBuild(t *testing.T) string {
 	}
 	tier.Need(t, "git", "tar")
 	if _, err := git("cat-file", "-e", lastRelease+"^{commit}"); err != nil {
-		tier.Missing(t, "release 0.2.0 (commit "+lastRelease+" of the repository's history)")
+		tier.Missing(t, "release 0.3.0 (commit "+lastRelease+" of the repository's history)")
 	}
 	root, err := git("rev-parse", "--show-toplevel")
 	if err != nil {
@@ -266,7 +267,7 @@ func TestBuildsMeet(t *testing.T) {
 				}
 				settle(t, c)
 				for i := range c.Len() {
-					awaitLevel(t, c, slotmap.BaseLevel, i)
+					awaitLevel(t, c, lastLevel, i)
 				}
 				if r := c.Call(0, "GET", "b"); r.Value.String() != "kept" {
 					t.Errorf("the key is %q, %v", r.Value, r.Err)
@@ -310,7 +311,7 @@ func joinResetNode(t *testing.T, newer, older string) {
 	// To serve slots that it is given now, it has to apply the whole log.
 	succeeds(t, c, 1, "CLUSTER", "ADDSLOTSRANGE", "0", "16383")
 	succeeds(t, c, 1, "SET", "k", "v")
-	awaitLevel(t, c, slotmap.BaseLevel, 0, 1)
+	awaitLevel(t, c, lastLevel, 0, 1)
 }
 
 // succeeds repeats a command until it is answered without an error.
