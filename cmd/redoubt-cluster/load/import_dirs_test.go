@@ -23,7 +23,9 @@ func TestImportDirectories(t *testing.T) {
 	for _, name := range []string{
 		"format1/cluster", "format1/lone", "format2/fresh", "format2/lone", "format2/clean",
 		"format2/killed", "format2/bolt", "format2/migrating", "format2/takeover", "format2/rebuild",
-		"format2/skipped", "format2/claims", "format2/unclaimed",
+		"format2/skipped", "format2/claims", "format2/unclaimed", "format3/killed", "format3/single",
+		"format3/intent-committed", "format3/intent-undecided", "format3/recovered-group",
+		"format3/recovered-cluster",
 	} {
 		t.Run(name, func(t *testing.T) {
 			to := loneNode(t, server)

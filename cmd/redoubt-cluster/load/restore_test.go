@@ -295,6 +295,13 @@ func TestRestoreEachFormat(t *testing.T) {
 	}
 }
 
+// The backup of release 0.3.0 brings back its keys, functions and users.
+func TestRestoreOfTheLastRelease(t *testing.T) {
+	to := loneNode(t, program(t))
+	restores(t, to, "keys are the same\n", formats.Unpack(t, "format3/backup")[0])
+	hasContents(t, to, "format3/backup")
+}
+
 // backUp returns the directory of a new backup.
 func backUp(t *testing.T, c *proc.Cluster, args ...string) string {
 	t.Helper()
