@@ -273,13 +273,17 @@ func clusterCommands() []front {
 		if sub.Wait != nil {
 			f.wait = func(s *Server, c *Conn) { sub.Wait(s.cluster, c.Context()) }
 		}
+		if sub.Single {
+			f.standalone = onlyIfAlone(run)
+		}
 		subs = append(subs, f)
 	}
-	subs = append(subs, backupCommand(), helpFront("cluster", "5.0.0", cluster.Help()...))
+	backup := backupCommand()
+	backup.standalone = onlyIfAlone(backup.run)
+	subs = append(subs, backup, helpFront("cluster", "5.0.0", cluster.Help()...))
 	for i := range subs {
-		subs[i].standalone, subs[i].whileLoading = refuse(errNoCluster), true
-		if name := subs[i].spec.Name; name == "health" || name == "backup" {
-			subs[i].standalone = onlyIfAlone(subs[i].run)
+		if subs[i].whileLoading = true; subs[i].standalone == nil {
+			subs[i].standalone = refuse(errNoCluster)
 		}
 	}
 	return family(container, subs...)

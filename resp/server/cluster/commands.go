@@ -69,6 +69,9 @@ type Command struct {
 
 	// Joins says that it may bring this node into another cluster.
 	Joins bool
+
+	// Single says that a single server runs it too, although it has no cluster port.
+	Single bool
 }
 
 // Flags that the commands have in common.

@@ -24,7 +24,7 @@ type Health interface {
 
 func healthCommands() []Command {
 	return []Command{
-		{Run: (*Handler).health, Spec: &command.Spec{
+		{Run: (*Handler).health, Single: true, Spec: &command.Spec{
 			Name: "health", Arity: 2, Since: "7.0.0", Tips: []string{vague},
 			Flags:      flagsAdmin | command.AllowBusy, // it tells of the script
 			Summary:    "Ask all nodes how they are, and answer a verdict with its reasons as JSON",
