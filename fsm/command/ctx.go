@@ -554,8 +554,12 @@ func (c *Ctx) lookup(key []byte) (keyspace.Value, int64) {
 	} else {
 		pos = d.Find(key)
 	}
-	if pos >= 0 && !c.Untouched {
-		d.Use(pos, c.Now, c.Rand.Peek())
+	if u := c.tracked(); u != nil && pos >= 0 && !c.Untouched {
+		var entropy uint64
+		if u.Frequency { // the first look at the generator costs its seeding
+			entropy = c.Rand.Peek()
+		}
+		d.Use(pos, c.Now, entropy)
 	}
 	v, expire, ok := d.ValueAt(pos)
 	ok = ok && !c.Gone(v, expire)

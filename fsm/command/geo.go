@@ -125,7 +125,7 @@ func parseUnit(a *Args, arg []byte) float64 {
 // parseGeoadd converts the arguments of GEOADD to those of ZADD.
 func parseGeoadd(a *Args) (o zaddOptions) {
 	places := a.All[2:]
-	for len(places) > 0 && !isAny(places[0], "GT", "LT", "INCR") && o.take(places[0]) {
+	for len(places) > 0 && !IsAny(places[0], "GT", "LT", "INCR") && o.take(places[0]) {
 		places = places[1:]
 	}
 	if len(places) == 0 || len(places)%3 != 0 || o.onlyNew && o.onlyOld {
@@ -139,7 +139,8 @@ func parseGeoadd(a *Args) (o zaddOptions) {
 	return o
 }
 
-func isAny(arg []byte, words ...string) bool {
+// IsAny reports whether an argument is one of some words, as EqualFold compares them.
+func IsAny(arg []byte, words ...string) bool {
 	return slices.ContainsFunc(words, func(word string) bool { return EqualFold(arg, word) })
 }
 
@@ -241,7 +242,7 @@ func georadiusKeys(args [][]byte) ([]int, error) {
 	}
 	keys := []int{1}
 	for i := options; i+1 < len(args); i++ {
-		if isAny(args[i], "STORE", "STOREDIST") {
+		if IsAny(args[i], "STORE", "STOREDIST") {
 			i++
 			keys = append(keys[:1], i)
 		}
@@ -322,14 +323,14 @@ func (s *search) option(a *Args, rest [][]byte) int {
 		s.withPlace = true
 	case EqualFold(name, "ANY"):
 		s.any = true
-	case isAny(name, "ASC", "DESC"):
+	case IsAny(name, "ASC", "DESC"):
 		s.sorted, s.farthest = true, EqualFold(name, "DESC")
 	case EqualFold(name, "COUNT") && more >= 1:
 		if s.count = a.Int(rest[1]); s.count <= 0 {
 			a.Fail(resp.ErrCountNotPositive)
 		}
 		return 2
-	case s.form.around && stores && isAny(name, "STORE", "STOREDIST") && more >= 1:
+	case s.form.around && stores && IsAny(name, "STORE", "STOREDIST") && more >= 1:
 		s.target, s.storeDistance = rest[1], EqualFold(name, "STOREDIST")
 		return 2
 	case !s.form.around && stores && EqualFold(name, "STOREDIST"):

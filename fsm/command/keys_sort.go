@@ -64,7 +64,7 @@ func sortKeys(args [][]byte) ([]int, error) {
 		switch {
 		case EqualFold(args[i], "LIMIT"):
 			i += 2
-		case isAny(args[i], "BY", "GET"):
+		case IsAny(args[i], "BY", "GET"):
 			i++
 		case EqualFold(args[i], "STORE") && i+1 < len(args):
 			i++
@@ -83,7 +83,7 @@ func sortPattern(args [][]byte) (at int) {
 			i += 2
 		case EqualFold(args[i], "STORE"):
 			i++
-		case isAny(args[i], "BY", "GET"):
+		case IsAny(args[i], "BY", "GET"):
 			if i++; bytes.IndexByte(args[i], '*') >= 0 {
 				return i
 			}
@@ -106,7 +106,7 @@ func parseSort(a *Args, stores bool) sortOptions {
 	o := sortOptions{count: -1}
 	for rest := a.All[2:]; len(rest) > 0 && !a.Failed(); rest = rest[1:] {
 		switch name, more := rest[0], len(rest)-1; {
-		case isAny(name, "ASC", "DESC"):
+		case IsAny(name, "ASC", "DESC"):
 			o.descending = EqualFold(name, "DESC")
 		case EqualFold(name, "ALPHA"):
 			o.alpha = true

@@ -210,7 +210,7 @@ func (k *KeySpec) use(args [][]byte) (read, write bool) {
 // anyOf reports whether one of the arguments from a position on is one of the words.
 func anyOf(args [][]byte, from int, words ...string) bool {
 	return slices.ContainsFunc(args[min(len(args), from):], func(arg []byte) bool {
-		return isAny(arg, words...)
+		return IsAny(arg, words...)
 	})
 }
 

@@ -60,7 +60,9 @@ func (all *Keyspace) Track(rules *Usage) {
 func (all *Keyspace) ResetUsage() {
 	for _, db := range all.dbs {
 		for _, d := range db.dicts {
-			d.startUsage()
+			if d.usage != nil {
+				d.usage.reset(all.now)
+			}
 		}
 	}
 }
@@ -77,8 +79,13 @@ func (d *Dict) startUsage() {
 		return
 	}
 	d.usage = &usage{Usage: d.all.tracked, marks: make([]uint32, d.dense.Len())}
-	for i := range d.usage.marks {
-		d.usage.marks[i] = d.usage.first(d.all.now)
+	d.usage.reset(d.all.now)
+}
+
+func (u *usage) reset(now int64) {
+	first := u.first(now)
+	for i := range u.marks {
+		u.marks[i] = first
 	}
 }
 

@@ -42,21 +42,18 @@ func foreignKeys(args [][]byte) (keys [][]byte, known bool) {
 	case name == "FT.SUGADD", name == "FT.SUGDEL":
 		return args[1:2], true
 	case inModule && (module == "FT" || module == "_FT"): // an index is no key
-		return nil, !isAny(args[0], "FT.ADD", "FT.SAFEADD", "FT.DEL") // but these write hashes
+		return nil, !command.IsAny(args[0], "FT.ADD", "FT.SAFEADD", "FT.DEL") // but these write hashes
 	case inModule:
-		return args[1:2], isAny([]byte(module), "JSON", "BF", "CF", "CMS", "TOPK", "TDIGEST", "TS")
+		return args[1:2], command.IsAny([]byte(module),
+			"JSON", "BF", "CF", "CMS", "TOPK", "TDIGEST", "TS")
 	}
-	return args[1:2], isAny(args[0], "VADD", "VREM", "VSETATTR", "XNACK", "ARSET", "ARMSET",
+	return args[1:2], command.IsAny(args[0], "VADD", "VREM", "VSETATTR", "XNACK", "ARSET", "ARMSET",
 		"ARINSERT", "ARRING", "ARSEEK", "ARDEL", "ARDELRANGE")
-}
-
-func isAny(word []byte, names ...string) bool {
-	return slices.ContainsFunc(names, func(name string) bool { return command.EqualFold(word, name) })
 }
 
 // checkKnown fails for a command that the replay can neither run nor leave out.
 func (s *scanner) checkKnown(offset int64, args [][]byte) error {
-	if s.table.Lookup(args[0]) != nil || isAny(args[0], "MULTI", "EXEC", "DISCARD", "SELECT",
+	if s.table.Lookup(args[0]) != nil || command.IsAny(args[0], "MULTI", "EXEC", "DISCARD", "SELECT",
 		"SWAPDB", "FUNCTION", "SCRIPT", "EVALSHA", "CLUSTER", "TRIMSLOTS") {
 		return nil
 	}
@@ -113,7 +110,7 @@ func (s *state) unmark(database uint32, key []byte) {
 
 // markWritten marks the keys that a command writes, and reports whether it could tell which.
 func (s *state) markWritten(spec *command.Spec, args [][]byte) (found bool) {
-	if spec == nil || isAny(args[0], "MOVE", "COPY") { // a new option may name any database
+	if spec == nil || command.IsAny(args[0], "MOVE", "COPY") { // a new option may name any database
 		return false
 	}
 	for _, use := range spec.KeyUses(args) {
@@ -145,12 +142,12 @@ func (s *state) mayMeetMark(spec *command.Spec, args [][]byte) bool {
 // command can run: the marks that it replaces are deleted.
 func (s *state) needsMarked(spec *command.Spec, args [][]byte) bool {
 	switch {
-	case spec.Flags.Has(command.Script), isAny(args[0], "RENAME"):
+	case spec.Flags.Has(command.Script), command.IsAny(args[0], "RENAME"):
 		return false
-	case isAny(args[0], "RENAMENX", "COPY"):
+	case command.IsAny(args[0], "RENAMENX", "COPY"):
 		s.unmark(s.targetDatabase(args), args[2])
 		return false
-	case isAny(args[0], "MOVE"):
+	case command.IsAny(args[0], "MOVE"):
 		s.unmark(s.targetDatabase(args), args[1])
 		return false
 	case !s.mayMeetMark(spec, args):
@@ -176,7 +173,7 @@ func replaces(spec *command.Spec, args [][]byte) bool {
 	return !slices.ContainsFunc(spec.Keys, func(k command.KeySpec) bool {
 		return slices.Contains(k.FlagsOf(args), "RW")
 	}) && !slices.ContainsFunc(args[min(3, len(args)):], func(option []byte) bool {
-		return isAny(option, "KEEPTTL", "XX", "IFEQ", "IFNE", "IFDEQ", "IFDNE")
+		return command.IsAny(option, "KEEPTTL", "XX", "IFEQ", "IFNE", "IFDEQ", "IFDNE")
 	})
 }
 

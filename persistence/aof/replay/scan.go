@@ -293,7 +293,7 @@ func (s *scanner) command(at place, args [][]byte) error {
 			s.lacks(`commands "FUNCTION"`)
 		}
 		return nil
-	case command.EqualFold(args[0], "CLUSTER") && len(args) > 2 && isAny(args[1], "SYNCSLOTS"):
+	case command.EqualFold(args[0], "CLUSTER") && len(args) > 2 && command.IsAny(args[1], "SYNCSLOTS"):
 		s.syncSlots(args)
 		return nil
 	case command.EqualFold(args[0], "SCRIPT") && len(args) > 1: // LOAD or FLUSH

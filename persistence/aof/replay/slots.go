@@ -28,7 +28,7 @@ func (s *scanner) syncSlots(args [][]byte) {
 		case command.EqualFold(args[at], "NAME"):
 			job = string(args[at+1])
 		case command.EqualFold(args[at], "SLOTSRANGE"):
-			for at++; at < len(args) && !isAny(args[at], "NAME", "SOURCE"); at++ {
+			for at++; at < len(args) && !command.IsAny(args[at], "NAME", "SOURCE"); at++ {
 				bounds = append(bounds, args[at])
 			}
 			at -= 2
