@@ -170,6 +170,11 @@ func OfServer(dir string, n Names) (dump, appendOnly string) {
 		filepath.Join(dir, n.AppendFile))
 }
 
+// IsOnlyManifest reports whether path is a manifest, and the only one in its directory.
+func IsOnlyManifest(path string) bool {
+	return IsManifest(path) && len(find(filepath.Dir(path), "*"+manifestSuffix)) == 1
+}
+
 // InDirectory is OfServer for a server's dir, or its appenddirname, when the names are not known.
 // It goes by their endings, and fails if there are several files of a kind.
 func InDirectory(dir string) (dump, appendOnly string, err error) {

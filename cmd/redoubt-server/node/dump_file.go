@@ -61,13 +61,21 @@ type dumpRecord struct {
 	Last    time.Time           `json:"last,omitzero"`     // when the newest dump was written
 }
 
-// readDumpRecord returns a node's record, and whether it has one. A damaged one lists nothing.
-func readDumpRecord(s persistence.Storage) (r dumpRecord, found bool) {
+// readDumpRecord returns a node's record, and whether it has one.
+func readDumpRecord(s persistence.Storage) (r dumpRecord, found bool, err error) {
 	b, err := s.ReadFile(dumpRecordFile)
-	if err == nil && json.Unmarshal(b, &r) != nil {
-		r = dumpRecord{}
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, false, nil
 	}
-	return r, !errors.Is(err, fs.ErrNotExist)
+	if err == nil {
+		err = json.Unmarshal(b, &r)
+	}
+	if err != nil {
+		err = fmt.Errorf("%s in the data directory cannot be read: %w. It holds no keys: delete it, "+
+			"and move dbfilename out of dir, since the server then cannot tell it from a foreign one",
+			dumpRecordFile, err)
+	}
+	return r, true, err
 }
 
 // filesOf returns the files that a manifest lists, or else the path itself.
@@ -124,7 +132,7 @@ type dumpFile struct {
 // dumpState is what the newest dump has at least.
 type dumpState struct {
 	edits, flushes uint64 // see fsm.Machine
-	functions      []string
+	libraries      []slotmap.Library
 	unknown        bool // an earlier process has written it
 }
 
@@ -145,18 +153,11 @@ func (d *dumpFile) store(r dumpRecord) error {
 func (d *dumpFile) lacks(m *fsm.Machine) (changes uint64, flushed bool) {
 	last := d.last.Load()
 	changes = max(m.Edits(), last.edits) - last.edits
-	if last.unknown || !slices.Equal(d.functions(), last.functions) {
+	sameCode := func(a, b slotmap.Library) bool { return a.Code == b.Code }
+	if last.unknown || !slices.EqualFunc(d.libraries(), last.libraries, sameCode) {
 		changes++
 	}
 	return changes, m.Flushes() != last.flushes
-}
-
-// functions returns the code of all libraries.
-func (d *dumpFile) functions() (codes []string) {
-	for _, l := range d.libraries() {
-		codes = append(codes, string(l.Code))
-	}
-	return codes
 }
 
 // write replaces the dump by one with the machine's keys and the functions. It stops when ctx ends.
@@ -165,9 +166,13 @@ func (d *dumpFile) write(ctx context.Context, m *fsm.Machine) error {
 	defer d.writing.Unlock()
 	name := dumpName(d.Deps, d.Config.Load())
 	path, temp := filepath.Join(d.Deps.RedisDir, name), tempDump(d.Deps.RedisDir, name)
-	state := &dumpState{edits: m.Edits(), flushes: m.Flushes(), functions: d.functions()}
+	state := &dumpState{edits: m.Edits(), flushes: m.Flushes(), libraries: d.libraries()}
+	var codes []string
+	for _, l := range state.libraries {
+		codes = append(codes, string(l.Code))
+	}
 	err := persistence.WriteLongFile(temp, dumpMode, func(w io.Writer) error {
-		adder := rdb.NewFunctionAdder(untilDone{ctx, w}, state.functions)
+		adder := rdb.NewFunctionAdder(untilDone{ctx, w}, codes)
 		if err := m.Freeze().WriteAndRelease(adder); err != nil {
 			return err
 		}
@@ -185,21 +190,43 @@ func (d *dumpFile) write(ctx context.Context, m *fsm.Machine) error {
 }
 
 // tempDump returns where a dump is written. As with Redis, the import passes over such a name.
-func tempDump(dir, name string) string { return filepath.Join(dir, "temp-"+name) }
+func tempDump(dir, name string) string { return filepath.Join(dir, "temp-redoubt-"+name) }
 
-// publish takes the steps 2 to 4.
-func (d *dumpFile) publish(temp, path string) error {
+// check returns why no dump could take the place of dbfilename, before the work of a save is done.
+func (d *dumpFile) check() error {
+	d.writing.Lock()
+	defer d.writing.Unlock()
+	name := dumpName(d.Deps, d.Config.Load())
+	if _, err := d.replaceable(filepath.Join(d.Deps.RedisDir, name)); err != nil {
+		return fmt.Errorf("%s could not be written: %w", name, err)
+	}
+	return nil
+}
+
+// replaceable returns the fingerprint of the dump at path, "" if there is no file, and an error for
+// any other file.
+func (d *dumpFile) replaceable(path string) (string, error) {
 	d.renameLoaded()
 	name := filepath.Base(path)
 	old, err := fingerprint(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		return err
+		return "", err
 	case old == d.record.Loaded[name]:
-		return errors.New("the file of redis-server is still there: move it away")
+		return "", errors.New("the file of redis-server is still there: move it away")
 	case !slices.Contains(d.record.Written[name], old):
-		return errUnknownFile(path)
+		return "", errUnknownFile(path)
+	}
+	return old, nil
+}
+
+// publish takes the steps 2 to 4.
+func (d *dumpFile) publish(temp, path string) error {
+	name := filepath.Base(path)
+	old, err := d.replaceable(path)
+	if err != nil {
+		return err
 	}
 	fresh, err := fingerprint(temp)
 	if err != nil {
@@ -233,7 +260,9 @@ func (d *dumpFile) renameLoaded() {
 		if now, err := fingerprint(path); now != listed {
 			return err == nil || errors.Is(err, fs.ErrNotExist)
 		}
-		if dir := filepath.Dir(path); aof.IsManifest(path) && dir != filepath.Clean(d.Deps.RedisDir) {
+		// Other servers may keep their files in the same directory. Then only the manifest goes.
+		dir := filepath.Dir(path)
+		if aof.IsOnlyManifest(path) && dir != filepath.Clean(d.Deps.RedisDir) {
 			path = dir
 		}
 		return d.renameAsOld(path, "a file of redis-server is not used again")

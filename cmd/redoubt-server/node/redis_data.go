@@ -57,9 +57,11 @@ func redisFiles(d Deps, cfg *config.Config) (dump, appendOnly string) {
 // surveyFiles returns the node's record, with the files in dir that count as loaded. A new node
 // loads all. A single server gets an error for any other.
 func surveyFiles(d Deps, cfg *config.Config, isNew bool) (dumpRecord, error) {
-	r, found := readDumpRecord(d.Storage)
+	r, found, err := readDumpRecord(d.Storage)
 	if isNew {
 		r = dumpRecord{} // of a start that has failed, or of data that were removed
+	} else if err != nil {
+		return r, err
 	}
 	if r.Loaded == nil {
 		r.Loaded = map[string]string{}
@@ -152,7 +154,7 @@ func (n *Node) loadRedisData(data *aof.Data) error {
 	d.last.Store(&dumpState{unknown: !r.Last.IsZero()})
 	if data != nil {
 		err = n.found(data, func() error { return d.store(r) })
-	} else if _, found := readDumpRecord(n.Deps.Storage); !found && cfg.Standalone.Alone {
+	} else if _, found, _ := readDumpRecord(n.Deps.Storage); !found {
 		_ = d.store(r) // a full disk does not stop the start
 	}
 	if err != nil {

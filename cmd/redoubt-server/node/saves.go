@@ -275,6 +275,13 @@ func (s *saves) save(kind saveKind) (err error) {
 	if g == nil {
 		return errNoGroup
 	}
+	d := s.dump()
+	dumps := d != nil && kind == savesAll
+	if dumps {
+		if err := d.check(); err != nil {
+			return fmt.Errorf("ERR %w", err)
+		}
+	}
 	s.UntilTimeout(s.Ctx, func() bool {
 		err = s.snapshot(g, kind)
 		return !replica.IsUntimely(err)
@@ -283,7 +290,7 @@ func (s *saves) save(kind saveKind) (err error) {
 		return fmt.Errorf("ERR the snapshot failed: %w", err)
 	}
 	index = g.Replica().SnapshotIndex()
-	if d := s.dump(); d != nil && kind == savesAll {
+	if dumps {
 		if !isRestored(g) {
 			return errNotRestored
 		}

@@ -225,7 +225,13 @@ func TestDumpThatIsUnknown(t *testing.T) {
 
 		last := s.ask("LASTSAVE")
 		time.Sleep(2 * time.Second)
+		s.says("SET c 1", "OK")
+		s.says("DEL c", "1")
+		snapshot := s.shard.Member().Replica().SnapshotIndex()
 		s.says("SAVE", "neither written nor loaded")
+		if s.shard.Member().Replica().SnapshotIndex() != snapshot {
+			t.Error("a save that cannot succeed writes all keys first")
+		}
 		s.says("SHUTDOWN", "neither written nor loaded")
 		s.says("BGREWRITEAOF", "started")
 		time.Sleep(2 * time.Second)
@@ -243,7 +249,7 @@ func TestDumpThatIsUnknown(t *testing.T) {
 			t.Fatalf("the start ends with %v", err)
 		}
 		s.holds("dump.rdb", 1)
-		s.holds("temp-dump.rdb", -1)
+		s.holds("temp-redoubt-dump.rdb", -1)
 
 		s.check(os.Rename(s.path("dump.rdb"), s.path("appendonly.aof")))
 		if err := s.try(); !strings.Contains(fmt.Sprint(err), "appendonly.aof") {
@@ -300,7 +306,7 @@ func TestDumpAndCrashes(t *testing.T) {
 			}
 			s.disk = disk.Storage
 			s.start("--appendonly", "yes")
-			s.holds("temp-dump.rdb", -1)
+			s.holds("temp-redoubt-dump.rdb", -1)
 			s.says("SAVE", "OK")
 			s.holds("dump.rdb", 1)
 			got := fmt.Sprintf("%s|%s|%s", s.read("dump.rdb.old"), s.read("dump.rdb.old.2"),
@@ -348,5 +354,38 @@ func TestDumpInClusterMode(t *testing.T) {
 		s.says("SAVE", "stale")
 		s.says("BGSAVE", "stale")
 		s.read("dump.rdb")
+	})
+}
+
+// The server must not call its own dump foreign: the import would bring deleted keys back.
+func TestDamagedDumpRecord(t *testing.T) {
+	withSingle(t, func(t *testing.T, s *single) {
+		s.start()
+		s.says("SAVE", "OK")
+		s.kill()
+		s.check(s.disk.WriteFile(dumpRecordFile, []byte("{")))
+		if err := s.try(); err == nil || !strings.Contains(err.Error(), "dump.json in the data") {
+			t.Errorf("the start ends with %v", err)
+		}
+	})
+}
+
+// Servers that share a dir share appendonlydir. Each renames only what is its own.
+func TestSharedAppendOnlyDirectory(t *testing.T) {
+	withSingle(t, func(t *testing.T, s *single) {
+		s.check(os.Mkdir(s.path("appendonlydir"), 0o700))
+		s.write("temp-dump.rdb", []byte("an operator's"))
+		for _, name := range []string{"a", "b"} {
+			s.write("appendonlydir/"+name+".manifest", []byte("file "+name+".1.incr.aof seq 1 type i\n"))
+			s.write("appendonlydir/"+name+".1.incr.aof", []byte("*2\r\n$4\r\nINCR\r\n$1\r\n"+name+"\r\n"))
+		}
+		for _, name := range []string{"a", "b"} {
+			s.disk = memstore.New()
+			for range 2 {
+				s.start("--appendonly", "yes", "--appendfilename", name, "--dbfilename", name+".rdb")
+				s.says("GET "+name, "1")
+			}
+		}
+		s.read("temp-dump.rdb")
 	})
 }
