@@ -49,8 +49,13 @@ func TestNoSwitchAfterSentinelsFailover(t *testing.T) {
 	})
 	m.signal(syscall.SIGINT)
 	await(t, "the tool ends", m.hasEnded)
-	if m.process.ProcessState.Success() && m.target.Call(0, "GET", "late").Value.String() != "1" {
-		t.Error("the status is 0, and the write is missing")
+	switch status := m.process.ProcessState.ExitCode(); {
+	case status == 0: // Sentinel has demoted the old master in time
+		if m.target.Call(0, "GET", "late").Value.String() != "1" {
+			t.Error("the status is 0, and the write is missing")
+		}
+	case status != 1 || !m.hasPrinted("two masters") && !m.hasPrinted("has not caught up"):
+		t.Errorf("the tool ends with %d, and not for the failover", status)
 	}
 }
 

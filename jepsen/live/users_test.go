@@ -65,6 +65,16 @@ func TestDefaultUserComesLast(t *testing.T) {
 	}
 }
 
+// The source's writers may be refused by a user default that differs, so the last line must tell.
+func TestDefaultUserThatStaysIsNamed(t *testing.T) {
+	t.Parallel()
+	m := build(t).beside(t, startLone(t, ""))
+	m.check(m.target.Call(0, "ACL", "SETUSER", "default", "-flushall").Err)
+	m.startTool()
+	m.awaitText("Caught up")
+	m.interrupt(0, "Send the writers to the cluster, but mind: the user default has another")
+}
+
 // Replicas of Redis have users of their own. Nobody has deleted one that a failover loses.
 func TestUserOutlastsAFailover(t *testing.T) {
 	t.Parallel()

@@ -22,9 +22,10 @@ const passwordVariable = "REDOUBT_SOURCE_AUTH"
 const description = `
 
 With --follow it copies a running Redis or Valkey, standalone or cluster, and then
-its writes. Its users are copied as restore does. The cluster must have no keys;
---replace deletes all that it has. Once it has caught up, pause the writers and
-press Ctrl-C. The status is 0 if keys and users equal the source's, 3 if the source
+its writes. Its users are copied as restore does, so a user default that has
+another password here keeps it. The cluster must have no keys; --replace deletes
+all that it has. Once it has caught up, pause the writers and press Ctrl-C. The
+status is 0 if the keys and the other users equal the source's, 3 if the source
 is still written to, and else 1, as after SIGHUP or if it has a second master.
 The source counts the command as a replica, as in WAIT. TMPDIR needs room for the
 source's snapshots. Its password may stand in $` + passwordVariable + `.

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/load"
 	"github.com/redoubtdb/redoubt/cmd/redoubt-cluster/show"
 )
 
@@ -225,6 +226,10 @@ func (m *migration) conclude(ctx context.Context, err error) error {
 		return fmt.Errorf("the keys equal the source's%s, but the users do not: %w.\n"+
 			"Make them with ACL SETUSER before you send the writers to the cluster", but, err)
 	}
-	m.say("The keys equal the source's%s. Send the writers to the cluster", but)
+	login := ""
+	if m.users != nil && m.users.keeps {
+		login = ", but mind: " + load.DefaultStays
+	}
+	m.say("The keys equal the source's%s. Send the writers to the cluster%s", but, login)
 	return nil
 }

@@ -27,7 +27,8 @@
 //     all shards load anew.
 //   - The source counts the link as a replica. It is told what is applied with no key in doubt, so
 //     WAIT counts only writes that are here. FAILOVER never picks the link (link.go), and it names
-//     no port, so no Sentinel can promote it.
+//     no port, so no Sentinel can promote it. Only a master that is shutting down is told what is
+//     received, since it waits for equal offsets.
 //   - Keys are removed only when a whole snapshot that replaces them has been checked, and not for
 //     a source that seems to have lost its data.
 //

@@ -39,6 +39,7 @@ type users struct {
 	lists    map[string]string // the last answer to ACL LIST, by the run_id of each master
 	source   []*slotmap.User   // what they come to
 	copied   bool              // the target has those, but for the two that wait
+	keeps    bool              // the target's user default stays different
 	listedBy map[string]string // for each user that came from the source: a run_id that had it
 }
 
@@ -65,18 +66,14 @@ func (m *migration) checkUsers(ctx context.Context) error {
 	if slices.ContainsFunc(plan.Load, isDefault) {
 		m.say("Note: at the switch the user default gets the source's password and rules")
 	}
-	u.noteKept(plan)
+	if plan.Kept > 0 {
+		m.say("Note: %s", load.DefaultStays)
+	}
 	m.users = u
 	return nil
 }
 
 func isDefault(u *slotmap.User) bool { return u.Name == slotmap.DefaultUser }
-
-func (u *users) noteKept(plan *load.UserPlan) {
-	if plan.Kept > 0 {
-		u.say("Note: %s", load.DefaultStays)
-	}
-}
 
 // read asks all masters for their users.
 func (u *users) read(ctx context.Context) error {
@@ -154,7 +151,7 @@ func (u *users) copy(ctx context.Context, end bool) error {
 	}
 	if u.copied = true; end {
 		u.say("The cluster has %s of the source", show.Number(len(u.source)-plan.Kept, "user"))
-		u.noteKept(plan)
+		u.keeps = plan.Kept > 0
 	}
 	return nil
 }
