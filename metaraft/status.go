@@ -64,7 +64,7 @@ func (m *Member) Pending() string {
 	// An empty list does not show that all nodes are upgraded: it is also that of a member that
 	// replays its log, and that before the leader's first round of questions.
 	if now.Rises(m.opt.Newest) && len(m.Behind()) == 0 {
-		return "this node has yet to learn which levels the others know"
+		return "the cluster's level is not decided yet"
 	}
 	return ""
 }

@@ -60,13 +60,13 @@ type sentinelPort struct {
 	asked    sentinel.Names
 	watching sync.Once
 
-	cutOff    func() bool               // see Deps
+	contact   Contact
 	trustedAt atomic.Pointer[time.Time] // when the map was last known to be current; nil: it is not
 }
 
 // init needs the Server's table of commands.
-func (p *sentinelPort) init(s *Server, cutOff func() bool) (err error) {
-	p.hub, p.cutOff, p.fronts = newHub(), cutOff, map[*command.Spec]*front{}
+func (p *sentinelPort) init(s *Server, contact Contact) (err error) {
+	p.hub, p.contact, p.fronts = newHub(), contact, map[*command.Spec]*front{}
 	p.hangUp = front{quick: true, run: func(_ *Server, c *Conn, _ [][]byte, _ *resp.Writer) {
 		c.closing = true
 	}}

@@ -20,17 +20,14 @@ import (
 // and it never publishes what has happened meanwhile. A shorter cut shows only afterwards, in the
 // map (sentinel.Change.IsLate), and ends the connections too.
 
-// contactCheckMilli is how often the contact is checked; well below the least node time-out.
-const contactCheckMilli = 100
-
-// leaderAsker is a Topology that can compare its map with the metadata leader's.
-type leaderAsker interface {
-	HasCaughtUp(ctx context.Context, limit time.Duration) bool
-}
-
-func (s *Server) hasCaughtUp() bool {
-	asker, ok := s.topology.(leaderAsker)
-	return !ok || asker.HasCaughtUp(s.ctx, s.cfg.Load().Cluster.NodeTimeout)
+// Contact is what the Sentinel port needs to know of the metadata group.
+type Contact interface {
+	// CutOff reports whether this node has long heard nothing of that group.
+	CutOff() bool
+	// CatchUp fetches the leader's map, and reports whether this node now has it.
+	CatchUp(ctx context.Context) bool
+	// NextCheck returns the pause until the contact is checked again, well below a node time-out.
+	NextCheck() time.Duration
 }
 
 // trustsMap reports whether the Sentinel port may answer from the map. A lone node has no
@@ -47,25 +44,23 @@ func (s *Server) trustsMap() bool {
 func (s *Server) watchForSentinels() {
 	defer s.wg.Done()
 	p := &s.sentinel
-	check := time.NewTicker(contactCheckMilli * time.Millisecond)
-	defer check.Stop()
 	change := sentinel.Change{}.Next(s.topology.Map())
 	for {
 		newer := s.topology.Changed()
 		change = change.Next(s.topology.Map())
 		switch {
-		case s.trustsMap() && (p.cutOff == nil || !p.cutOff()):
+		case s.trustsMap() && !p.contact.CutOff():
 			p.trustedAt.Store(new(time.Now()))
 			s.publishChange(change)
 		case p.trustedAt.Swap(nil) != nil:
 			s.closeSentinelClients()
-		case s.hasCaughtUp():
+		case p.contact.CatchUp(s.remote.ctx):
 			change = change.Next(s.topology.Map())
 			p.trustedAt.Store(new(time.Now()))
 		}
 		select {
 		case <-newer:
-		case <-check.C:
+		case <-time.After(p.contact.NextCheck()):
 		case <-s.ended:
 			return
 		}

@@ -53,7 +53,7 @@ const (
 	lastRepliesSeconds     = 60
 )
 
-// Deps are what a Server is made of. All but Passwords, Dial, Time, CutOff and Proxy are required.
+// Deps are what a Server is made of. All but Passwords, Dial, Time, Contact and Proxy are required.
 type Deps struct {
 	Config   *config.Live
 	Topology Topology
@@ -82,8 +82,8 @@ type Deps struct {
 	// Time corrects a reading of the wall clock, in ms since 1970, for TIME; nil: it is right.
 	Time func(wall int64) int64
 
-	// CutOff reports whether this node has long heard nothing of the metadata group; nil: never.
-	CutOff func() bool
+	// Contact is required for a Sentinel port.
+	Contact Contact
 
 	Loading func() Loading // nil: always Loaded
 }
@@ -213,7 +213,7 @@ func New(d Deps) (*Server, error) {
 		return nil, faults
 	}
 	s.scriptCalls = s.newScriptCalls(d.Specs)
-	if err := s.sentinel.init(s, d.CutOff); err != nil {
+	if err := s.sentinel.init(s, d.Contact); err != nil {
 		return nil, fmt.Errorf("server: commands of the Sentinel port: %w", err)
 	}
 	s.accounts.commands, s.accounts.changing = acl.NewCommands(s.table), make(permits, 1)

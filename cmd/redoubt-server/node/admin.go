@@ -71,14 +71,24 @@ func (ad *admin) AwaitLatestMap(ctx context.Context) error {
 // RefreshMap implements cluster.SlotAdmin. An empty change also finds a leader that is new, or
 // that this node reaches only through a relay.
 func (ad *admin) RefreshMap(ctx context.Context) error {
-	if member, known := ad.topology.MetaMember(), ad.topology.Map(); member != nil {
-		m, err := member.LeadersMap(ctx, known, ad.ContactTimeout())
-		if err == nil {
-			ad.topology.Show(m)
-			return nil
-		}
+	if ad.fetchLeadersMap(ctx, ad.ContactTimeout()) != nil {
+		return nil
 	}
 	return ad.AwaitLatestMap(ctx)
+}
+
+// fetchLeadersMap shows the metadata leader's map, and returns it; nil if none has come in time.
+func (ad *admin) fetchLeadersMap(ctx context.Context, limit time.Duration) *slotmap.Map {
+	member, known := ad.topology.MetaMember(), ad.topology.Map()
+	if member == nil {
+		return nil
+	}
+	m, err := member.LeadersMap(ctx, known, limit)
+	if err != nil {
+		return nil
+	}
+	ad.topology.Show(m)
+	return m
 }
 
 // AddSlots implements CLUSTER ADDSLOTS: it answers when the slots are this group's and,

@@ -293,7 +293,7 @@ func (n *Node) startFrontend(
 		Specs:      specs, Scripts: engine, Log: n.Log,
 		Databases: n.agent.Databases, CrossSlots: n.agent.CrossSlots, Dial: n.Deps.Bus.Dial,
 		Time:      n.shard.trustedTime,
-		CutOff:    n.isCutOff,
+		Contact:   metaContact{n},
 		Loading:   n.Loading,
 		KeptUsers: func() []*slotmap.User { return n.identity.Record().Kept.Users },
 		Passwords: n.identity,

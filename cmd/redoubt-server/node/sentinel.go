@@ -2,7 +2,9 @@ package node
 
 import (
 	"context"
+	"time"
 
+	"github.com/redoubtdb/redoubt/shardgroup/replica"
 	"github.com/redoubtdb/redoubt/slotmap"
 )
 
@@ -12,8 +14,20 @@ import (
 // its map. An election takes less.
 const cutOffTimeouts = 3
 
-// isCutOff reports whether the others may have named another node without this one hearing of it.
-func (n *Node) isCutOff() bool {
+// metaContact implements server.Contact.
+type metaContact struct{ *Node }
+
+// CatchUp commits nothing, so a node without a leader may try it again and again.
+func (n metaContact) CatchUp(ctx context.Context) bool {
+	m := n.admin.fetchLeadersMap(ctx, n.NodeTimeout())
+	return m != nil && m.Version <= n.topology.Map().Version
+}
+
+// NextCheck lets an idle node wake for its heartbeats only.
+func (metaContact) NextCheck() time.Duration { return replica.UntilAligned(time.Millisecond) }
+
+// CutOff reports whether the others may have named another node without this one hearing of it.
+func (n metaContact) CutOff() bool {
 	member := n.topology.MetaMember()
 	return member == nil || member.HeardLeader() == "" &&
 		member.Replica().LeaderSilence() > cutOffTimeouts*n.NodeTimeout()

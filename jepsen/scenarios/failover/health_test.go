@@ -317,11 +317,15 @@ func TestHealthInUpgrade(t *testing.T) {
 		if err := c.Start(0); err != nil {
 			t.Fatal(err)
 		}
-		for range 2000 {
-			if why := c.Node(0).Report().Replica("").Pending; strings.Contains(why, "rise") {
-				t.Fatal(why)
+		var said []string
+		for range 2000 { // samples, a virtual millisecond apart
+			if why := c.Node(0).Report().Replica("").Pending; strings.Contains(why, "level") {
+				said = append(said, why)
 			}
 			time.Sleep(time.Millisecond)
+		}
+		if said = slices.Compact(said); len(said) != 1 || !strings.Contains(said[0], "not decided") {
+			t.Errorf("of the level it says %q", said)
 		}
 		if s := awaitHealth(t, c, 0, health.Healthy, health.UpgradePending); !s.Settled {
 			t.Errorf("it waits for %q", s.Unsettled)
