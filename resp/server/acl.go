@@ -191,8 +191,8 @@ func aclDelUser(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 	w.Int(int64(deleted))
 }
 
-const errLoadOpens = "ERR the ACL file would let clients in without a password, who need one " +
-	"now, so it was not loaded. If that is meant, first send ACL SETUSER default on nopass"
+const errLoadOpens = "ERR the ACL file would let clients do more without a password than they " +
+	"may now, so it was not loaded. If that is meant, first send ACL SETUSER default on nopass +@all"
 
 // aclLoad replaces the cluster's users with those in the ACL file. A file may be stale, or another
 // node's, so it cannot open the cluster; if it lacks the default user, that stays as it is.
@@ -217,7 +217,7 @@ func aclLoad(s *Server, c *Conn, _ [][]byte, w *resp.Writer) {
 		switch i := slices.IndexFunc(users, isDefaultUser); {
 		case i < 0:
 			return now.replacedBy(append(slices.Clip(users), present))
-		case users[i].Open() && !present.Open():
+		case s.opennessOf(users[i]) > s.opennessOf(present):
 			return userChange{text: errLoadOpens}
 		}
 		return now.replacedBy(users)

@@ -309,7 +309,8 @@ func TestConfigSet(t *testing.T) {
 	d.want("CONFIG SET hz 20", "+OK|")
 	if got := d.called(); !slices.Equal(got,
 		[]string{"announce {Host:9.9.9.9 Port:5 TLSPort:0 BusPort:0 Hostname: Zone: " +
-			"Client:{IPv4: IPv6: Port:0 TLSPort:0}}"}) {
+			"Client:{IPv4: IPv6: Port:0 TLSPort:0} " +
+			"ForSentinels:{Host: Port:0 SentinelPort:0 Unlisted:false}}"}) {
 		t.Errorf("calls %q", got)
 	}
 	d.admin.err = errors.New("no majority")
@@ -342,6 +343,26 @@ func TestConfigRewrite(t *testing.T) {
 	}
 	d.admin.err = errors.New("read-only file system")
 	d.want("CONFIG REWRITE", "-ERR Rewriting config file: read-only file system|")
+}
+
+// The next start would take a replaced password in the file for a change, and bring it back.
+func TestConfigRewriteRefusesAReplacedPassword(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.admin.file = []byte("hz 11\n")
+	cfg, _, err := config.Parse([]string{"/redis.conf"},
+		func(string) ([]byte, error) { return d.admin.file, nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.server.cfg = config.NewLive(cfg)
+	d.want("CONFIG SET requirepass leaked", "+OK|")
+	fresh := &slotmap.User{Name: "default", Rules: "on ~* +@all #" + acl.Hash([]byte("fresh"))}
+	d.topology.change(t, slotmap.ChangeUsers([]*slotmap.User{fresh}, nil, d.topology.Map().Version))
+	d.want("CONFIG REWRITE", "-ERR Rewriting config file: "+errStaleRequirePass.Error()+"|")
+	if string(d.admin.file) != "hz 11\n" {
+		t.Errorf("the file is %q", d.admin.file)
+	}
 }
 
 // A line about the default user counts instead of requirepass at a start, so it is rewritten too.

@@ -114,7 +114,8 @@ func configSet(s *Server, c *Conn, args [][]byte, w *resp.Writer) {
 			}
 		}
 		if err := s.announce(c, before, next); err != nil {
-			name := firstWithPrefix(pairs, "cluster-announce-", "availability-zone")
+			name := firstWithPrefix(pairs, "cluster-announce-", "availability-zone",
+				"replica-announce", "slave-announce-", "sentinel-announce-")
 			return &config.SetError{Name: name, Reason: err}
 		}
 		if slices.ContainsFunc(pairs, setsPassword) {
@@ -244,6 +245,9 @@ func (s *Server) rewriteConfig() string {
 }
 
 func (s *Server) writeConfig(cfg *config.Config) error {
+	if err := s.checkRequirePass(cfg); err != nil {
+		return err
+	}
 	old, err := s.admin.ReadConfigFile()
 	if err != nil {
 		return err

@@ -2,8 +2,12 @@ package server
 
 import (
 	"context"
+	"crypto/hmac"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -131,22 +135,62 @@ func (p *filePassword) afterPending(u, own *acl.User) *acl.User {
 }
 
 // keepsOldRequirePass reports whether requirepass has changed in vain: the files, whose hash is
-// now, still give the default user the old one, and u has it.
+// now, still give the default user the old one, and u has that and not the new one.
 func (p *filePassword) keepsOldRequirePass(now *passwordHash, u *acl.User) bool {
 	last := p.remembered.Load()
 	isOld := func(password string) bool { return last.salted(password) == last.requirePass }
+	isNew := func(password string) bool { return last.salted(password) == now.requirePass }
 	return last != nil && now.requirePass != last.requirePass &&
+		!slices.ContainsFunc(u.Passwords(), isNew) &&
 		now.requirePass != last.salted(acl.Hash(nil)) &&
 		slices.Contains(now.passwords, last.requirePass) && slices.ContainsFunc(u.Passwords(), isOld)
 }
 
-// PasswordDiffers reports whether the cluster's default user lacks the configuration's password, or
-// still has one that was taken out of the configuration.
+// PasswordDiffers reports whether a user of the cluster lacks a password that the configuration
+// gives it, or the default user still has one that was taken out of the configuration.
 func (s *Server) PasswordDiffers() bool {
 	known := s.users()
-	u := known.named[slotmap.DefaultUser]
-	return (len(known.stored) > 0 || known.kept) && !known.config.Security.Rescue && u.On() &&
-		s.accounts.password.differs(u, known.ownDefault)
+	if len(known.stored) == 0 && !known.kept || known.config.Security.Rescue {
+		return false
+	}
+	if u := known.named[slotmap.DefaultUser]; u.On() &&
+		s.accounts.password.differs(u, known.ownDefault) {
+		return true
+	}
+	s.accounts.renewing.Lock()
+	defer s.accounts.renewing.Unlock()
+	return slices.ContainsFunc(s.accounts.configured, func(own *acl.User) bool {
+		u := known.named[own.Name]
+		return u != nil && u.On() && !isDefaultUser(u) &&
+			slices.ContainsFunc(own.Passwords(), func(hash string) bool { return !u.Accepts(hash) })
+	})
+}
+
+// PasswordTag returns a text that is equal on two nodes if their default users have the same
+// passwords; "" if the cluster has users, which all nodes share. Without the key it tells nothing.
+func (s *Server) PasswordTag(key string) string {
+	known := s.users()
+	if len(known.stored) > 0 {
+		return ""
+	}
+	mac := hmac.New(sha256.New, []byte(key))
+	fmt.Fprint(mac, "password tag ", slices.Sorted(slices.Values(known.defaultUser.Passwords())))
+	return hex.EncodeToString(mac.Sum(nil))
+}
+
+var errStaleRequirePass = errors.New("this node's requirepass has been replaced by a later " +
+	"command, and a start would bring it back: first set the present one with CONFIG SET requirepass")
+
+// checkRequirePass refuses a rewrite that would put a replaced password into the file.
+func (s *Server) checkRequirePass(cfg *config.Config) error {
+	password := cfg.Security.RequirePass
+	if password == "" || s.users().defaultUser.Accepts(acl.Hash([]byte(password))) {
+		return nil
+	}
+	if files, err := cfg.Reread(); err == nil && files.Security.RequirePass == password {
+		return nil
+	}
+	return errStaleRequirePass
 }
 
 // comparePassword compares the configuration's password with the remembered one, at the start.
@@ -166,7 +210,7 @@ func (s *Server) comparePassword() error {
 		s.rebuildUsers(func() { p.pending.Store(now) })
 	case known.defaultUser.Open():
 		s.rememberPassword(now)
-	case s.PasswordDiffers():
+	case known.defaultUser.On() && p.differs(known.defaultUser, known.ownDefault):
 		s.log.Warn("the password was removed from the configuration, and STILL HOLDS: the cluster " +
 			"has users of its own. ACL SETUSER default changes that")
 	}
@@ -218,14 +262,20 @@ func (s *Server) finishPendingLocked(ctx context.Context) error {
 	if hash == nil {
 		return nil
 	}
-	if err := s.catchUp(ctx); err != nil { // the cluster may have got users while this node was down
-		return err
-	}
-	if known := s.users(); known.awaitsPassword() {
-		if err := s.storePassword(ctx, known, hash); err != nil {
+	for stale := true; stale; {
+		if err := s.catchUp(ctx); err != nil { // the cluster may have got users meanwhile
 			return err
 		}
-		s.log.Info("the configuration's password has changed: it is now that of the default user")
+		known := s.users()
+		if !known.awaitsPassword() {
+			break
+		}
+		err := s.storePassword(ctx, known, hash)
+		if stale = errors.Is(err, slotmap.ErrVersion); err == nil {
+			s.log.Info("the configuration's password has changed: it is now that of the default user")
+		} else if !stale {
+			return err
+		}
 	}
 	s.rememberPassword(hash)
 	s.rebuildUsers(func() { p.pending.Store(nil) })

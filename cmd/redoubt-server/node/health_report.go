@@ -33,6 +33,7 @@ func (mo *monitor) report() *health.Report {
 	}
 	if frontend := mo.node.frontend.Load(); frontend != nil {
 		frontend.AddUsage(&r.Usage)
+		r.Settings.PasswordTag = frontend.PasswordTag(mo.node.identity.Record().Key)
 		crossed := mo.node.proxy.Stats()
 		r.Usage.CrossBatches, r.Usage.CrossAborts = crossed.Batches, crossed.Aborts
 	}

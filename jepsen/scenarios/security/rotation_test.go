@@ -314,7 +314,54 @@ func TestUserFileOpensNothing(t *testing.T) {
 		wantPasswords(t, c, "new", 0)
 		must(t, load("new", "user default on >newer ~* +@all\n"))
 		wantPasswords(t, c, "newer", 0)
+		must(t, as(t, c, 0, "newer", "ACL SETUSER default nopass -@all +acl|load"))
+		if load("", "user default on nopass ~* +@all\n") == nil {
+			t.Error("ACL LOAD gives all rights to clients without a password")
+		}
 	})
+}
+
+// A start does not refuse the files of a rotation in which both passwords hold for a while.
+func TestBothPasswordsInASavedUserFile(t *testing.T) {
+	withUserFile(t, func(t *testing.T, c *sim.Cluster, file string) {
+		must(t, as(t, c, 0, "old", "ACL SETUSER default >new"))
+		must(t, as(t, c, 0, "old", "ACL SAVE"))
+		restartWith(t, c, 0, "--aclfile", file, "--requirepass", "new")
+		wantPasswords(t, c, "old new", 0)
+	})
+}
+
+// Only the default user's password acts at a start, so status must tell of another one's.
+func TestChangedPasswordOfAnotherUser(t *testing.T) {
+	withUserFile(t, func(t *testing.T, c *sim.Cluster, file string) {
+		must(t, as(t, c, 0, "old", "ACL SETUSER app on >old"))
+		must(t, os.WriteFile(file, []byte("user app on >new\n"), 0o600))
+		restartWith(t, c, 0, c.Hosts[0].Args...)
+		wantDiffering(t, c, 0)
+		must(t, as(t, c, 0, "old", "ACL LOAD"))
+		wantDiffering(t, c)
+	})
+}
+
+// Without users each node has its own password. One that a rotation has missed is named.
+func TestNodeThatARotationHasMissed(t *testing.T) {
+	simtest.Simulate(t, 3, 3, func(t *testing.T, c *sim.Cluster) {
+		survey := func() string {
+			time.Sleep(longEnough)
+			conn := asUser(t, c, 0, "default", "new")
+			defer conn.Close()
+			return conn.Do("CLUSTER", "HEALTH").Value.String()
+		}
+		restartWith(t, c, 0, requirePass("new")...)
+		restartWith(t, c, 1, requirePass("new")...)
+		if s := survey(); !strings.Contains(s, "one at "+c.Addr(2)) || strings.Contains(s, "_tag") {
+			t.Errorf("the survey is %s", s)
+		}
+		restartWith(t, c, 2, requirePass("new")...)
+		if s := survey(); strings.Contains(s, "password-differs") {
+			t.Errorf("the survey is %s", s)
+		}
+	}, requirePass("old")...)
 }
 
 // certificatesOnly are the arguments of a node that demands certificates, and has a plain

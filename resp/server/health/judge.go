@@ -263,7 +263,7 @@ func shortened(r *Report) *Report {
 	}
 	short := *r
 	short.Replicas, short.Migrations, short.Findings = slices.Clone(r.Replicas), nil, nil
-	short.Settings.Keys = nil
+	short.Settings.Keys, short.Settings.PasswordTag = nil, ""
 	for i := range short.Replicas {
 		short.Replicas[i].Members = nil
 	}

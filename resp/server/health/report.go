@@ -99,8 +99,11 @@ type Refusals struct {
 type Settings struct {
 	Single      bool   `json:"single,omitempty"`      // cluster-enabled no
 	AppendFsync string `json:"appendfsync,omitempty"` // the one in force
-	// PasswordDiffers says that the configuration's password is not the cluster's.
+	// PasswordDiffers says that a password in the configuration is not the cluster's.
 	PasswordDiffers bool `json:"password_differs,omitempty"`
+	// PasswordTag is equal on nodes with the same password; "" if the cluster has users. A survey
+	// leaves it out.
+	PasswordTag string `json:"password_tag,omitempty"`
 	// OpenPorts take clients without TLS and password, while a TLS port demands certificates.
 	OpenPorts []int `json:"open_ports,omitempty"`
 	// Keys has the values of the directives about keys, by name. A survey leaves it out.

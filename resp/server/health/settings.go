@@ -18,8 +18,10 @@ func (j *judge) findSettings() {
 			ports := strings.Trim(fmt.Sprint(s.OpenPorts), "[]")
 			return " (port " + strings.ReplaceAll(ports, " ", " and ") + ")", ports != ""
 		})
-	j.noteSetting(PasswordDiffers, "The cluster's password is not the one in the configuration of %s",
-		"The cluster's holds. Write it into the files, or change it with CONFIG SET requirepass",
+	j.findPasswords()
+	j.noteSetting(PasswordDiffers, "The cluster has another password than the configuration of %s",
+		"The cluster's holds. Write it into the files and restart, or send CONFIG SET requirepass; "+
+			"ACL LOAD takes over a changed aclfile",
 		func(s Settings) (string, bool) { return "", s.PasswordDiffers })
 	j.noteSetting(WeakFsync, "A loss of power can lose acknowledged writes, by the appendfsync of %s",
 		"To rule that out, restart with appendfsync always",
@@ -28,6 +30,29 @@ func (j *judge) findSettings() {
 		})
 	for i := range j.s.Groups {
 		j.findDifferences(&j.s.Groups[i])
+	}
+}
+
+// findPasswords notes nodes with different passwords. Until a cluster has users, each node has the
+// password of its own configuration.
+func (j *judge) findPasswords() {
+	f := Finding{Code: PasswordDiffers,
+		Next: "Each opens the cluster. Give all nodes the same one in their files, and restart them"}
+	sharing := map[string][]string{} // addresses by tag
+	for _, n := range j.s.Nodes {
+		if r := j.Reports[n.ID]; r != nil && r.Settings.PasswordTag != "" {
+			f.Nodes = append(f.Nodes, n.ID)
+			sharing[r.Settings.PasswordTag] = append(sharing[r.Settings.PasswordTag], n.Addr)
+		}
+	}
+	var texts []string
+	for _, addrs := range sharing {
+		texts = append(texts, "one at "+list(addrs, ", "))
+	}
+	slices.Sort(texts)
+	if len(texts) > 1 {
+		f.Text = "The nodes have different passwords: " + list(texts, "; ")
+		j.add(f)
 	}
 }
 
