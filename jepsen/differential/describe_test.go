@@ -85,6 +85,7 @@ func ownDirectives() map[string]string {
 		"standalone-port":          "ours",
 		"standalone-tls-port":      "ours",
 		"standalone-timeout":       "ours",
+		"sentinel-announce-port":   "ours",
 		"sentinel-master-names":    "ours",
 		"sentinel-port":            "ours",
 		"http-port":                "ours",
