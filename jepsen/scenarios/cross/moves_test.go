@@ -48,7 +48,21 @@ func TestSlotsMoveUnderBatches(t *testing.T) {
 
 // The anchor gives away its last slots, and later gets its first one again. The coordinator of that
 // time is kept from the new map, so that two commit batches side by side.
+//
+// The bus replaces the stalled connections after a second, and so brings the map. In every other
+// run that is before both have had their turns. Such a run is judged too, and another one follows.
 func TestTwoAnchors(t *testing.T) {
+	const runs = 30
+	for range runs {
+		if playTwoAnchors(t) || t.Failed() {
+			return
+		}
+	}
+	t.Errorf("in none of %d runs has the old anchor kept its map", runs)
+}
+
+// playTwoAnchors reports whether the former anchor has kept its map through all turns.
+func playTwoAnchors(t *testing.T) (kept bool) {
 	report(t, simulate(t, func(c *cluster) {
 		c.work(60, "append", "script", "bank")
 		all := c.Node(0).Map().Ranges(c.groups[0])[0]
@@ -66,12 +80,13 @@ func TestTwoAnchors(t *testing.T) {
 		simtest.Await(c.t, "the new anchor", func() bool {
 			return c.Node(first).Map().Anchor() == c.groups[0]
 		})
-		for _, host := range []int{first, second, first, second} {
+		for turn, host := range []int{first, second, first, second} {
 			before := c.batchesOf(host)
 			c.proxy = host
-			mark := "side by side " + before + " at " + strconv.Itoa(host)
+			mark := "side by side " + strconv.Itoa(turn)
 			c.ranOnce(mark, c.push(mark)())
-			if c.batchesOf(host) == before {
+			kept = c.Node(second).Map().Anchor() == c.groups[1]
+			if (kept || host == first) && c.batchesOf(host) == before {
 				c.t.Errorf("host %d is no coordinator", host)
 			}
 		}
@@ -79,6 +94,7 @@ func TestTwoAnchors(t *testing.T) {
 		c.awaitOwner(all.Start, 0)
 		c.awaitBatches(5)
 	}, "--cluster-allow-replica-migration", "no"))
+	return kept
 }
 
 func (c *cluster) batchesOf(host int) string {
