@@ -99,5 +99,6 @@ func statusNotesSettings(o operator) {
 	if err := admin.Do("ACL", "SETUSER", "default", "resetpass", ">second").Err; err != nil {
 		t.Fatal(err)
 	}
-	contains(t, "status", notes("-a", "second"), "not the one in the configuration of "+c.Addr(0))
+	contains(t, "status", notes("-a", "second"),
+		"another password than the configuration of "+c.Addr(0))
 }

@@ -259,6 +259,12 @@ func TestHealthOfRefusingMaster(t *testing.T) {
 			}
 		}
 		fill()
+		if c.Node(master).Report().Refusals.OOM {
+			t.Error("a cache reports OOM right after a burst")
+		}
+		simtest.Await(t, "the replicas have the burst", func() bool {
+			return survey(t, c, (master+1)%3).Settled
+		})
 		if got, evicted := worst(), c.Info(master, "evicted_keys", "INFO"); got != "" || evicted == "0" {
 			t.Errorf("a cache that has evicted %s keys has the finding %q", evicted, got)
 		}
