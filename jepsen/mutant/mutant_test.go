@@ -10,20 +10,33 @@ import (
 	"testing"
 )
 
-// TestMutantsFit builds a server with all mistakes at once: each still finds its place in the
-// source, and compiles, and its test is still there. redoubt-jepsen mutants shows whether they are
-// noticed.
-func TestMutantsFit(t *testing.T) {
+// load returns all mistakes, and the source that they are for.
+func load(t *testing.T) (source string, all []Mutant) {
+	t.Helper()
 	all, err := All()
 	if err != nil {
 		t.Fatal(err)
 	}
-	source, err := Source()
-	if err != nil {
+	if source, err = Source(); err != nil {
 		t.Fatal(err)
 	}
+	return source, all
+}
+
+// TestMutantsCompile builds a server with all mistakes at once.
+func TestMutantsCompile(t *testing.T) {
+	source, all := load(t)
 	dir := t.TempDir()
 	if err := Build(source, dir, filepath.Join(dir, "server"), all...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Each mistake still finds its place in the source, and its test is still there. redoubt-jepsen
+// mutants shows whether they are noticed.
+func TestMutantsFit(t *testing.T) {
+	source, all := load(t)
+	if _, err := plant(source, all); err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range all {
