@@ -28,6 +28,10 @@ func TestRecoveredAnchorFreesPendingSlots(t *testing.T) {
 				simtest.Do(t, c, anchor, "SET", own, "old")
 				simtest.Do(t, c, late, "SET", pending, "old")
 				simtest.Settled(t, c)
+				simtest.Await(t, "both replicas have the old value", func() bool {
+					return c.Node(replicas[0]).Report().Usage.Keys == 1 &&
+						c.Node(replicas[1]).Report().Usage.Keys == 1
+				})
 				behind := replicas[0] // so that the other one has the decision
 				if want == "old" {
 					behind = replicas[1]
